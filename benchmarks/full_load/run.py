@@ -177,11 +177,10 @@ async def _fill_disk(run: Run, disk: Path) -> None:
     node = run.cluster.children[disk.name]
     filler = disk / "filler"
     say(f"  filling the disk of {disk.name}")
-    with filler.open("wb") as file:
+    with filler.open("wb", buffering=0) as file:
         while node.is_running:
             try:
                 file.write(bytes(1 << 20))
-                file.flush()
             except OSError:
                 await run.watch(1)
     await run.watch(AWAY_SECONDS)
