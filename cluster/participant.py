@@ -22,8 +22,7 @@ from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.event_stream import Watches
-from quorate.cluster.replication.forwarding import Dispatcher
-from quorate.cluster.replication.leader import Leading
+from quorate.cluster.replication.leader import NOBODY, Leading
 from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.proposals import Proposals
@@ -43,9 +42,8 @@ from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 class Participant:
     """One node's part of the replicated state machine, on the event loop that started it.
 
-    propose   Proposals tracks the command until its outcome is known. Dispatcher sends it to the
-              leader, where Leading appends it to the log with the time. Driver stores the log and
-              replicates it
+    propose   Proposals sends the command to the leader, where Leading appends it to the log with
+              the time. Driver stores the log and replicates it
     apply     on every node: the state machine changes, Proposals returns the replies, Watches
               publishes the events
     read      ReadIndex finds the index that a read must see, AppliedWaiters waits until it is
@@ -79,7 +77,6 @@ class Participant:
         self._applied_waiters = AppliedWaiters(lambda: driver.engine.applied_index)
         self._watches = Watches(machine)
         self._backlog = _open_backlog(settings)
-        self._proposals = Proposals(self._backlog)
         self._leading = _open_leading(
             settings,
             driver=driver,
@@ -89,9 +86,9 @@ class Participant:
         )
         self._maintenance = self._open_maintenance()
         self._schedule_planner = SchedulePlanner(machine, leading=self._leading, clock=self._clock)
-        self._dispatcher = Dispatcher(
+        self._proposals = Proposals(
             driver,
-            proposals=self._proposals,
+            backlog=self._backlog,
             leading=self._leading,
             origin=f"{settings.node_id}/{host.token()}",  # Different after each start.
         )
@@ -128,13 +125,12 @@ class Participant:
             with contextlib.suppress(ChangeRefused):
                 await self._membership_changes.hand_over(None)
         await self._membership_changes.stop()
-        self._dispatcher.stop()
+        self._proposals.stop()
         self._leading.stop()
         self._schedule_planner.stop()
         # Stop the driver first, because a message could start another snapshot transfer.
         await self._driver.stop()
         await self._snapshots.stop()
-        self._proposals.expire(float("inf"))
         self._watches.close()
         self._log_thread.shutdown()
         self._storage.close()
@@ -166,7 +162,14 @@ class Participant:
         self.machine.seal(command, codec.pack_outcome(applied.replies, applied.events))
         reach("replica.before_answers")
         self._leading.applied(index)
-        self._dispatcher.applied(entry.groups, applied.replies, index, term)
+        start = 0
+        for group in entry.groups:
+            stop = start + len(group.commands)
+            if group.origin == self._proposals.origin:
+                self._proposals.committed(group.request, applied.replies[start:stop], index, term)
+            elif group.origin == NOBODY:
+                self._leading.own_applied()
+            start = stop
         self._watches.push(applied.events)
 
     def engine_moved(self) -> None:
@@ -191,8 +194,6 @@ class Participant:
             self._maintenance.look()
             self._leading.plan_tick()
             self._schedule_planner.look()
-        if self._proposals.is_any_waiting:
-            self._dispatcher.dispatch_soon()
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         if channel is Channel.SNAPSHOT:
@@ -200,7 +201,7 @@ class Participant:
             return
         match content:
             case ["propose" | "refuse", *_]:
-                self._dispatcher.message(peer, content)
+                self._proposals.message(peer, content)
             case ["read" | "read_at", *_]:
                 self._read_index.message(peer, content)
             case ["steer" | "steered", *_]:
@@ -247,15 +248,15 @@ class Participant:
     def failed(self, error: BaseException) -> None:
         if not self._failed.done():
             self._failed.set_result(error)
-        self._proposals.expire(float("inf"))
+        self._proposals.stop()
 
     def _dispatch_soon(self) -> None:
-        self._dispatcher.dispatch_soon()
+        self._proposals.dispatch_soon()
 
     def _leader_changed(self) -> None:
         self._leading.leader_changed()
         self._read_index.leader_changed()
-        self._dispatcher.leader_changed()
+        self._proposals.leader_changed()
         self._snapshots.leader_changed()
 
 

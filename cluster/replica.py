@@ -5,17 +5,16 @@ It delegates each call to the parts that `participant.py` connects. It knows not
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import TypeVar
 
-from quorate.cluster import codec
 from quorate.cluster.participant import Participant
-from quorate.cluster.replication.admission import Traffic, traffic_of
+from quorate.cluster.replication.admission import Traffic
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
-from quorate.cluster.replication.proposals import Proposal
 from quorate.cluster.replication.status import ClusterStatus, Usage, usage
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.snapshots.copies import SnapshotCopy
@@ -43,14 +42,17 @@ class Replica(Participant):
             NotCommitted: the command was not and will not be applied; safe to repeat.
             OutcomeUnknown: the command may have been applied. A repeat must have the same ids.
         """
-        traffic = traffic_of(command)
-        self._check_backlog(traffic)
-        future = self._loop.create_future()
-        deadline = self._loop.time() + timeout_seconds
-        self._proposals.add(Proposal(codec.pack_command(command), traffic, future, deadline))
-        self._dispatcher.dispatch_soon()
-        outcome = await future
-        return Committed(outcome.reply, outcome.log_index, outcome.term)
+        return await self._proposals.add(command, timeout_seconds)
+
+    def propose_nowait(
+        self, command: Command[R], *, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+    ) -> asyncio.Future[Committed[R]]:
+        """Like `propose`, but return a future, so that the caller needs no asyncio task.
+
+        Raises:
+            NotCommitted: this node is overloaded or stopping. The future reports all other errors.
+        """
+        return self._proposals.add(command, timeout_seconds)
 
     async def read(
         self,
@@ -68,7 +70,7 @@ class Replica(Participant):
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
         if consistency is Consistency.LINEARIZABLE or min_index > self._engine.applied_index:
-            self._check_backlog(Traffic.READ)
+            self._proposals.check_backlog(Traffic.READ)
             with self._backlog.one_more():
                 await self._wait_until_readable(consistency, min_index, timeout_seconds)
         return Answered(
@@ -233,12 +235,3 @@ class Replica(Participant):
     def cluster_now_ms(self) -> int:
         """The current cluster time as this node estimates it, for computing ages."""
         return self._view.cluster_now_ms()
-
-    def _check_backlog(self, traffic: Traffic) -> None:
-        """Check the backlog of this node and, if it leads, its backlog as the leader.
-
-        Raises:
-            Overloaded: the limit for this class of traffic is reached.
-        """
-        self._backlog.check(traffic)
-        self._leading.backlog.check(traffic)

@@ -19,7 +19,7 @@ class Consistency(StrEnum):
     STALE = "stale"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # A frozen class would take three times as long to create.
 class Committed(Generic[R]):
     """The reply to a command, and the log index and term of the entry that contained it."""
 

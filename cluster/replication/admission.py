@@ -25,6 +25,8 @@ class Traffic(StrEnum):
     READ = "reads"
     UPKEEP = "completions and heartbeats"  # All commands that are not submissions.
 
+    __hash__ = str.__hash__  # Faster in lookups than `Enum.__hash__`, which is a Python function.
+
 
 # For each class: a request may start while less than this many quarters of the limit are in use.
 _QUARTERS: Mapping[Traffic, int] = MappingProxyType(

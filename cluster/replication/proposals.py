@@ -1,9 +1,11 @@
-"""Tracks each of this node's proposals until it has a reply or has failed.
+"""Sends this node's commands to the leader, and tracks each one until its outcome is known.
 
-Proposals are sent in *parcels*. A parcel contains the commands that a node sends to a leader in one
-turn of its event loop, and has a number that is unique on that node. It becomes one group of one
-log entry, so it is committed as a whole. The entry names the node and the number, so the node
-learns the outcome from the log and needs no answer from the leader.
+The leader may be this node. `leader.py` processes the commands there.
+
+Commands are sent in *parcels*. A parcel contains the commands that a node proposes in one turn of
+its event loop, and has a number that is unique on that node. It becomes one group of one log entry,
+so it is committed as a whole. The entry names the node and the number, so the node learns the
+outcome from the log and needs no answer from the leader.
 
 After most failures, a parcel can safely be sent again, for two reasons. First, a leader accepts a
 parcel only in the term for which it was sent, and terms in the log never decrease. Once an entry of
@@ -18,92 +20,169 @@ rest. Submissions are sent last.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Collection, Iterator, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import Any, Final
 
-from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
-from quorate.cluster.replication.admission import Backlog, Traffic
+from quorate.cluster import codec
+from quorate.cluster.crash_points import reach
+from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.replication.admission import Backlog, Traffic, traffic_of
+from quorate.cluster.replication.leader import Handed, Leading
+from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.transport.connection import PeerConnection
 
-PARCEL_COMMANDS_MAX = 1_000
-PARCEL_BYTES_MAX = 1024 * 1024
-
-
-class Outcome(NamedTuple):
-    """The result of a committed command."""
-
-    reply: Any
-    log_index: int
-    term: int
+PARCEL_COMMANDS_MAX: Final = 1_000
+PARCEL_BYTES_MAX: Final = 1024 * 1024
+_REFUSED_SECONDS: Final = 0.05  # The pause after a refusal, in which a new leader gets ready.
+_EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
 
 
 class Proposal:
     """One command, and the future that its caller awaits."""
 
-    __slots__ = ("deadline", "future", "packed", "traffic")
+    __slots__ = ("deadline", "future", "packed")
 
     def __init__(
-        self,
-        packed: bytes,
-        traffic: Traffic,
-        future: asyncio.Future[Outcome],
-        deadline: float,
+        self, packed: bytes, future: asyncio.Future[Committed[Any]], deadline: float
     ) -> None:
         self.packed = packed
-        self.traffic = traffic
         self.future = future
         self.deadline = deadline
 
+    def fail(self, error: Exception) -> None:
+        """Raise *error* in the caller, if it still waits."""
+        if not self.future.done():
+            self.future.set_exception(error)
 
-class Parcel(NamedTuple):
+
+class Parcel:
     """Commands that were sent to the leader of *term*, as parcel *number*."""
 
-    number: int
-    term: int
-    traffic: Traffic
-    proposals: tuple[Proposal, ...]
+    __slots__ = ("commands", "number", "proposals", "term", "traffic")
 
-    def commands(self) -> list[bytes]:
-        """The packed commands, in order."""
-        return [proposal.packed for proposal in self.proposals]
+    def __init__(self, number: int, term: int, traffic: Traffic, proposals: list[Proposal]) -> None:
+        self.number = number
+        self.term = term
+        self.traffic = traffic
+        self.proposals = proposals
+        self.commands = [proposal.packed for proposal in proposals]
 
 
 class Proposals:
     """This node's proposals whose outcome is not known yet."""
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, driver: Driver, *, backlog: Backlog, leading: Leading, origin: str) -> None:
+        self.origin = origin  # Identifies this process in log entries.
+        self._driver = driver
+        self._engine = driver.engine
         self._backlog = backlog  # Counts each proposal from `add` until its end.
-        self._waiting: dict[Traffic, deque[Proposal]] = {
-            Traffic.UPKEEP: deque(),
-            Traffic.SUBMISSION: deque(),
-        }
+        self._leading = leading
+        self._loop = asyncio.get_running_loop()
+        self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
         self._sent: dict[int, Parcel] = {}  # Parcels by number, in the order of sending.
         self._number = 0
+        self._is_dispatching = False
+        self._pause: asyncio.TimerHandle | None = None  # The timer that ends a pause in sending.
+        self._expiry: asyncio.TimerHandle | None = None  # The next check for timeouts.
+        self._is_stopped = False
+        # The last connection that carried a parcel.
+        self._forwarded_over: PeerConnection | None = None
 
-    @property
-    def is_any_waiting(self) -> bool:
-        """Whether some proposals have not been sent to a leader yet."""
-        return any(self._waiting.values())
+    def add(self, command: Command[Any], timeout_seconds: float) -> asyncio.Future[Committed[Any]]:
+        """Propose *command*. See `Replica.propose_nowait`."""
+        if self._is_stopped:
+            raise NoQuorum("this node is stopping: use another node")
+        traffic = traffic_of(command)
+        self.check_backlog(traffic)
+        packed = codec.pack_command(command)
+        proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)
+        self._backlog.add(1, len(packed))
+        self._waiting[traffic].append(proposal)
+        self.dispatch_soon()
+        return proposal.future
 
-    @property
-    def is_any_open(self) -> bool:
-        """Whether the outcome of some proposals is not known yet."""
-        return bool(self._sent) or self.is_any_waiting
+    def check_backlog(self, traffic: Traffic) -> None:
+        """Check the backlog of this node and, if it leads, its backlog as the leader.
 
-    def add(self, proposal: Proposal) -> None:
-        """Add a new proposal."""
-        self._backlog.add(1, len(proposal.packed))
-        self._waiting[proposal.traffic].append(proposal)
+        Raises:
+            Overloaded: the limit for this class of traffic is reached.
+        """
+        self._backlog.check(traffic)
+        self._leading.backlog.check(traffic)
 
-    def take_parcels(self, term: int) -> Iterator[Parcel]:
-        """Make parcels of everything that waits, for the leader of *term*; submissions last."""
+    def stop(self) -> None:
+        """Fail all open proposals, and refuse new ones."""
+        self._is_stopped = True
+        for timer in (self._expiry, self._pause):
+            if timer is not None:
+                timer.cancel()
+        self.expire(float("inf"))
+
+    # Sending.
+
+    def dispatch_soon(self) -> None:
+        """At the end of this turn of the event loop, send everything that was proposed in it."""
+        if not self._is_dispatching:
+            self._is_dispatching = True
+            self._loop.call_soon(self._dispatch)
+
+    def leader_changed(self) -> None:
+        """Repeat the parcels that may have been lost with the previous connection.
+
+        They are never sent twice on one connection: both copies would arrive, and the leader might
+        refuse the first and accept the second.
+        """
+        connection = self._driver.leader_connection
+        if connection is not None and connection is not self._forwarded_over:
+            for parcel in self._sent.values():
+                if parcel.term == self._engine.term:
+                    self._forward(parcel, connection)
+        self._resume()
+
+    def _dispatch(self) -> None:
+        self._is_dispatching = False
+        if self._is_stopped:
+            return
+        self._schedule_expiry()
+        connection = self._driver.leader_connection
+        if connection is not None:
+            if self._pause is None:
+                for parcel in self._take_parcels():
+                    self._forward(parcel, connection)
+        elif self._engine.is_serving:
+            for parcel in self._take_parcels():
+                self._leading.add(self.origin, parcel.number, parcel.commands)
+            self._leading.append_entries()
+            self._driver.turn()
+
+    def _take_parcels(self) -> list[Parcel]:
+        """Put all waiting proposals into parcels for the current leader."""
+        parcels = []
         for traffic, waiting in self._waiting.items():
             while waiting:
-                yield self._take_parcel(term, traffic, waiting)
+                count = _fitting(waiting)
+                self._number += 1
+                parcel = Parcel(self._number, self._engine.term, traffic, waiting[:count])
+                del waiting[:count]
+                self._sent[parcel.number] = parcel
+                parcels.append(parcel)
+        return parcels
 
-    def sent_in(self, term: int) -> list[Parcel]:
-        """The open parcels of *term*, in order, to be sent again on a new connection."""
-        return [parcel for parcel in self._sent.values() if parcel.term == term]
+    def _forward(self, parcel: Parcel, connection: PeerConnection) -> None:
+        self._forwarded_over = connection
+        reach("replica.before_forward")
+        message = ["propose", parcel.term, self.origin, parcel.number, parcel.commands]
+        self._driver.tell(connection.peer, message)
+
+    def _resume(self) -> None:
+        if self._pause is not None:
+            self._pause.cancel()
+            self._pause = None
+        self.dispatch_soon()
+
+    # Outcomes.
 
     def committed(self, number: int, replies: Sequence[Any], index: int, term: int) -> None:
         """Return the replies to the parcel that was in the entry at *index*."""
@@ -111,27 +190,36 @@ class Proposals:
         if parcel is None:
             return
         self._ended(parcel.proposals)
-        for proposal, reply in zip(parcel.proposals, replies, strict=True):
+        for place, proposal in enumerate(parcel.proposals):
             if not proposal.future.done():
-                proposal.future.set_result(Outcome(reply, index, term))
+                proposal.future.set_result(Committed(replies[place], index, term))
+
+    def message(self, peer: str, content: list[Any]) -> None:
+        """Process a message from another node: a parcel or a refusal.
+
+        Raises:
+            WireError: it is invalid.
+        """
+        match content:
+            case ["propose", int(term), str(origin), int(number), list(commands)]:
+                self._leading.take(Handed(peer, term, origin, number, commands))
+            case ["refuse", str(origin), int(), bool()] if origin != self.origin:
+                pass  # The refusal is for an earlier process of this node.
+            case ["refuse", str(), int(number), True]:
+                self._shed(number)
+            case ["refuse", str(), int(number), False]:
+                self.refused(number)
+                if self._pause is None:
+                    self._pause = self._loop.call_later(_REFUSED_SECONDS, self._resume)
+            case _:
+                raise WireError(f"invalid parcel: {content!r:.80}")
 
     def refused(self, number: int) -> None:
         """Queue the commands of a parcel again: the leader certainly did not append them."""
         parcel = self._sent.pop(number, None)
         if parcel is not None:
-            self._waiting[parcel.traffic].extendleft(reversed(parcel.proposals))
-
-    def shed(self, number: int) -> None:
-        """Fail a parcel that the leader refused because it is overloaded."""
-        parcel = self._sent.pop(number, None)
-        if parcel is None:
-            return
-        self._ended(parcel.proposals)
-        for proposal in parcel.proposals:
-            _end(
-                proposal,
-                Overloaded(f"the leader accepts no more {parcel.traffic} now; try again later"),
-            )
+            self._waiting[parcel.traffic][:0] = parcel.proposals
+            self.dispatch_soon()
 
     def term_applied(self, term: int) -> None:
         """Queue the parcels of earlier terms again: they are not in the log and never will be."""
@@ -144,7 +232,7 @@ class Proposals:
         for parcel in self._sent.values():
             self._ended(parcel.proposals)
             for proposal in parcel.proposals:
-                _end(proposal, _unknown())
+                proposal.fail(_unknown())
         self._sent.clear()
 
     def expire(self, now: float) -> None:
@@ -152,37 +240,49 @@ class Proposals:
         for parcel in list(self._sent.values()):
             for proposal in parcel.proposals:
                 if proposal.deadline <= now:
-                    _end(proposal, _unknown())
+                    proposal.fail(_unknown())
             if all(proposal.future.done() for proposal in parcel.proposals):
                 del self._sent[parcel.number]  # No caller waits for the parcel's outcome any more.
                 self._ended(parcel.proposals)
-        for traffic, waiting in self._waiting.items():
-            if any(proposal.deadline <= now for proposal in waiting):
-                for proposal in waiting:
-                    if proposal.deadline <= now:
-                        _end(proposal, NoQuorum("no leader with a majority was reached in time"))
-                self._ended([p for p in waiting if p.future.done()])
-                self._waiting[traffic] = deque(p for p in waiting if not p.future.done())
+        for waiting in self._waiting.values():
+            overdue = [proposal for proposal in waiting if proposal.deadline <= now]
+            for proposal in overdue:
+                proposal.fail(NoQuorum("no leader with a majority was reached in time"))
+            if overdue:
+                self._ended([each for each in waiting if each.future.done()])
+                waiting[:] = [each for each in waiting if not each.future.done()]
 
-    def _ended(self, proposals: Collection[Proposal]) -> None:
+    def _schedule_expiry(self) -> None:
+        if self._expiry is None and (self._sent or any(self._waiting.values())):
+            self._expiry = self._loop.call_later(_EXPIRY_SECONDS, self._on_expiry_timer)
+
+    def _on_expiry_timer(self) -> None:
+        self._expiry = None
+        self.expire(self._loop.time())
+        self._schedule_expiry()
+
+    def _shed(self, number: int) -> None:
+        """Fail a parcel that the leader refused because it is overloaded."""
+        parcel = self._sent.pop(number, None)
+        if parcel is None:
+            return
+        self._ended(parcel.proposals)
+        reason = f"the leader accepts no more {parcel.traffic} now; try again later"
+        for proposal in parcel.proposals:
+            proposal.fail(Overloaded(reason))
+
+    def _ended(self, proposals: list[Proposal]) -> None:
         self._backlog.remove(len(proposals), sum(len(each.packed) for each in proposals))
 
-    def _take_parcel(self, term: int, traffic: Traffic, waiting: deque[Proposal]) -> Parcel:
-        taken: list[Proposal] = []
-        size = 0
-        while waiting and len(taken) < PARCEL_COMMANDS_MAX:
-            size += len(waiting[0].packed)
-            if taken and size > PARCEL_BYTES_MAX:
-                break
-            taken.append(waiting.popleft())
-        self._number += 1
-        parcel = self._sent[self._number] = Parcel(self._number, term, traffic, tuple(taken))
-        return parcel
 
-
-def _end(proposal: Proposal, error: Exception) -> None:
-    if not proposal.future.done():
-        proposal.future.set_exception(error)
+def _fitting(proposals: list[Proposal]) -> int:
+    """How many of the first proposals fit into one parcel. The result is at least one."""
+    size = 0
+    for count, proposal in enumerate(proposals):
+        size += len(proposal.packed)
+        if count == PARCEL_COMMANDS_MAX or (count and size > PARCEL_BYTES_MAX):
+            return count
+    return len(proposals)
 
 
 def _unknown() -> OutcomeUnknown:
