@@ -6,9 +6,10 @@ PYTHON ?=
 PROCESSES ?= auto
 bin := $(VENV)/bin
 
-# Tests and the demo start many processes. With this variable, each would compile all sources again.
+# Tests and the demo start many processes. Without saved bytecode, each would compile all sources.
 unexport PYTHONDONTWRITEBYTECODE
-# If users set that variable, `quorate` commands cannot save bytecode, so pip compiles the libraries.
+# If the user has set PYTHONDONTWRITEBYTECODE, pip compiles the libraries in advance. Otherwise each
+# `quorate` command would compile them again.
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help

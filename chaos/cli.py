@@ -203,7 +203,10 @@ def shrink(
     tries: int,
     out: Path | None,
 ) -> int:
-    """Remove faults and traffic that SEED does not need to break the promise. Save the plan."""
+    """Remove as many faults and as much traffic as possible from the run of SEED.
+
+    The smaller run still breaks the same promise. Its plan is saved in a file.
+    """
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
     plan = _plan_of(seed, terms, plan_file)
@@ -244,7 +247,7 @@ def _list_bugs() -> int:
 
 
 def _bites(happened: Counter[str]) -> str:
-    """Return the faults' effects in one line, with one total for the crashes at all points."""
+    """Return one line that counts the effects of faults. Crashes are shown as one total."""
     crashes = {name: times for name, times in happened.items() if name.startswith(CRASH)}
     counts = [f"{times} {name}" for name, times in sorted(happened.items()) if name not in crashes]
     counts.append(f"{sum(crashes.values())} crashes at {len(crashes)} points")

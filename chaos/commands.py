@@ -25,7 +25,7 @@ FILE = click.Path(dir_okay=False, path_type=Path)
 
 
 def place_for(report: Path | None, *, usual: str) -> Path:
-    """Return where to write the report: *report*, or if None, *usual* in the working directory.
+    """Return the report's path. If *report* is None, use *usual* in the working directory.
 
     Raises:
         UsageError: the file cannot be written.

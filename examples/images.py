@@ -17,7 +17,7 @@ from quorate import Client, Context, GiveUp, TaskFailed, task
 
 @task("images.thumbnail", queue="images", timeout=60, max_attempts=5)
 def thumbnail(context: Context, pixels: bytes, width_px: int, every: int = 4) -> bytes:
-    """Shrink a grey image: keep one of *every* pixels in each row and column, and compress it."""
+    """Shrink a grey image by the factor *every* in both directions, and compress it."""
     if not pixels or len(pixels) % width_px:
         # `GiveUp`, because another attempt would fail too.
         raise GiveUp(f"{len(pixels)} pixels cannot be divided into rows of {width_px}")

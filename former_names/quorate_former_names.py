@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import sys
 
-TYPE_CHECKING = False  # As in `typing`, whose import would take longer than all else here.
+TYPE_CHECKING = False  # Not imported from `typing`, because that import is slow.
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from importlib.machinery import ModuleSpec

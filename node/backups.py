@@ -51,7 +51,7 @@ class RegularBackups:
 
     @property
     def age_seconds(self) -> float:
-        """The age of this node's newest backup; without one, the time since the node started."""
+        """The age of this node's newest backup. If there is no backup, the node's uptime."""
         since_ms = self._began_ms if self._newest_ms is None else self._newest_ms
         return max(0, wall_ms() - since_ms) / 1000
 

@@ -1,4 +1,4 @@
-"""How many clients a process can serve, by the files that it may open and by its memory."""
+"""Calculates how many clients a process can serve with its limits for open files and memory."""
 
 from __future__ import annotations
 

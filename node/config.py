@@ -143,8 +143,7 @@ def read_secret(path: Path | None) -> bytes | None:
             f" {SECRET_BYTES_MIN}: create one with `openssl rand -hex 32 > {path}`"
         )
     if secret.startswith(_MARKS):
-        # If the mark were removed here, the secret would differ from the one of running nodes with
-        # the same file.
+        # Keep the byte-order mark, because nodes that already run treat it as part of the secret.
         _log.warning(
             "--secret-file %s begins with a byte-order mark, which is a part of the secret:"
             " copy the file to the other nodes as it is",

@@ -125,7 +125,7 @@ def _warn(settings: NodeSettings) -> None:
 async def _compare_members(replica: Replica, given: Mapping[str, str]) -> None:
     """Once this node has caught up, log which nodes in `--cluster` are not members.
 
-    `--cluster` defines the members only of a new cluster. After that, they are stored in the log.
+    `--cluster` defines the members only when a cluster is created. Later, the log defines them.
     """
     while True:
         try:

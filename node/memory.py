@@ -1,4 +1,4 @@
-"""How much memory there is for a node: the host's, or less in a container or systemd unit."""
+"""Finds the memory that a node may use: the host's, or the limit of a container or systemd unit."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
     """Yield the files with the limits of this process's control groups and all their parents.
 
     `/proc/self/cgroup` has lines such as `0::/system.slice/quorate-node.service`, with a list of
-    controllers only under cgroup v1. In a container the path may be that on the host, but the
-    container's own limit is always at the top.
+    controllers only under cgroup v1. In a container, this path may refer to the host. The
+    container's own limit is always in the root directory of the control groups.
     """
     try:
         lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()

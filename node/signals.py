@@ -59,7 +59,7 @@ def ignore_sigterm() -> None:
     """Ignore SIGTERM in this process, but not in those that it starts."""
 
     def ignore(_number: int, _frame: FrameType | None) -> None:
-        """Do nothing. Unlike SIG_IGN, a function is not inherited by other programs."""
+        """Do nothing. Child programs would inherit SIG_IGN, but they do not inherit a handler."""
 
     signal.signal(signal.SIGTERM, ignore)
     _keep_from_forks()
@@ -83,7 +83,10 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
 
 
 def _leave_terminal() -> None:
-    """Discard further output if the terminal was closed. Otherwise, handlers that print fail."""
+    """Discard further output if the terminal was closed.
+
+    Otherwise `print` would fail in handlers.
+    """
     for output in (1, 2):
         state = select.poll()
         state.register(output, 0)
@@ -98,10 +101,10 @@ _masks = threading.local()  # Each thread has a signal mask, and several threads
 
 
 def _keep_from_forks() -> None:
-    """Reset the present handlers of the stop signals in processes that are forked from now on.
+    """Make sure that forked processes do not inherit the current handlers of the stop signals.
 
-    Otherwise a SIGTERM to the child would be ignored, or stop this process: both processes share
-    the descriptor that wakes the event loop.
+    Otherwise the child would ignore SIGTERM. The signal could even stop the parent, because both
+    processes share the descriptor that wakes the event loop.
     """
     handlers = {number: signal.getsignal(number) for number in _ALL}
     _ours.update((one, each) for one, each in handlers.items() if each is not signal.SIG_IGN)
@@ -114,7 +117,7 @@ def _register_at_fork() -> None:
 
 
 def _block() -> None:
-    """Block signals in the child until it has its own handlers."""
+    """Block signals before a fork, so that the child gets none until it has reset its handlers."""
     _masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL)
 
 

@@ -46,7 +46,7 @@ def _flush_forgotten(stack: ExitStack) -> None:
 
 
 def _apply_holds_the_loop(stack: ExitStack) -> None:
-    """Block while a submission is applied, as a remote look-up would."""
+    """Block the event loop while a submission is applied, as a network request would."""
 
     def make(original: Any) -> Any:
         def submit(state: Any, command: commands.Submit) -> Any:

@@ -31,7 +31,7 @@ from quorate.gateway.schema import positions
 
 EVENTS_PATIENCE_SECONDS = 300.0  # The event stream must survive times when no node is up.
 SEEN_SECONDS = 60.0  # Default time to wait for an event.
-SESSIONS_SECONDS = 0.5  # Time between two looks at the workers' session ids.
+SESSIONS_SECONDS = 0.5  # How often the workers' session ids are read.
 PAGE_SECONDS = 5.0  # Time limit for a page that a node sends without asking other nodes.
 
 
@@ -187,7 +187,7 @@ class TestCluster:
                 self._arrived.notify_all()
 
     async def _tell_changes(self) -> None:
-        """Print every observed change of leaders, and of which nodes hear each other."""
+        """Print a line when a node's role or leader changes, or when nodes lose or gain contact."""
         await self.observer.until("every node answers", lambda views: None not in views.values())
         before = dict(self.observer.newest)
         while True:

@@ -54,7 +54,7 @@ class FaultInjector(TestCluster):
     async def impaired(
         self, name: str, target: str, impairing: Coroutine[Any, Any, None]
     ) -> AsyncIterator[None]:
-        """Await *impairing*, which impairs links. Repair all links when the context ends.
+        """Impair links by awaiting *impairing*. Repair all links when the context ends.
 
         Because the repair affects all links, only one such context can be open at a time.
         """
@@ -210,7 +210,7 @@ class FaultInjector(TestCluster):
         counted: str,
         said: str = "",
     ) -> AsyncIterator[None]:
-        """Await *injecting*. When the context ends, count the fault's effect, then undo it.
+        """Inject a fault by awaiting *injecting*. At the end, count its effect and undo it.
 
         *undo* always runs, even if the injection failed or the effect cannot be counted. So it must
         be safe to run when there is nothing to undo.
@@ -236,7 +236,7 @@ class FaultInjector(TestCluster):
             self._note(name, target, injected, bites)
 
     def _ended(self, *names: str) -> Callable[[], Coroutine[Any, Any, int]]:
-        """Return a function that counts the ended processes. It returns 0 if one still runs."""
+        """Return a function that counts these processes if all have ended, and else returns 0."""
 
         async def count() -> int:
             ended = sum(map(self.target.has_ended, names))

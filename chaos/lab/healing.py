@@ -69,7 +69,7 @@ def heal(left: Left, *, is_going: bool) -> list[str]:
 
 
 def _heal_local(left: Left, *, is_going: bool) -> list[str]:
-    del is_going  # The nodes connected through the killed process, so they are always stopped.
+    del is_going  # Always stop the nodes, because their relays ran in the killed process.
     return local.heal(left)
 
 

@@ -17,7 +17,7 @@ from enum import StrEnum
 from itertools import pairwise
 from typing import Any, NamedTuple, TextIO
 
-PROCESS_NUMBER = "#"  # `client3#2` is the second process that replaces `client3`.
+PROCESS_NUMBER = "#"  # When `client3` has been replaced twice, its name is `client3#2`.
 
 
 class Type(StrEnum):
@@ -49,7 +49,7 @@ class Row(NamedTuple):
 
     @property
     def task_id(self) -> str | None:
-        """The id of the task; for a repeated idempotency key, the id that the reply names."""
+        """The id of the task. If an idempotency key was repeated, this is the id in the reply."""
         if self.f == "submit" and self.type is Type.OK and "id" in self.value:
             return str(self.value["id"])
         return self.args.get("id")
@@ -153,7 +153,7 @@ def longest_gap(rows: Iterable[Row], since: float, until: float) -> Gap:
 
 
 def longest_outage(rows: Iterable[Row]) -> Gap | None:
-    """Return the longest period in which clients tried to submit and none was acknowledged.
+    """Return the longest period in which clients sent submissions but got no acknowledgement.
 
     Unlike `longest_gap`, it leaves out the time in which no client tried. Returns None if no client
     ever tried.
@@ -186,7 +186,7 @@ def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
 
 
 def outage(rows: Iterable[Row], since: float) -> float:
-    """Return the time from *since* to the first acknowledgement of a submission sent after it."""
+    """Return how long it took after *since* until a new submission was acknowledged."""
     began_since = [row for row in rows if row.invoked >= since]
     return min(acknowledgements(began_since), default=FOREVER) - since
 

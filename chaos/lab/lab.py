@@ -31,7 +31,7 @@ SERVE_SECONDS = 20.0  # How long a node may refuse writes after the last fault w
 DEPOSED_SECONDS = 2.0  # A leader without a majority steps down after 1 s.
 LOOK_SECONDS = 0.1
 JOIN_SECONDS = 60.0
-AT_ONCE = 50  # Concurrent reads of the tasks' final status.
+AT_ONCE = 50  # How many tasks are read at once to get their final status.
 _DRAIN, _MARKER = "drain", "marker"  # The lab's own clients; their requests are not evidence.
 
 
@@ -101,7 +101,10 @@ class Lab(FaultInjector):
             await asyncio.sleep(pause)
 
     async def expect_deposed(self, leader: str, since: float) -> None:
-        """Wait until *leader*, isolated at *since*, steps down. Record whether this was in time."""
+        """Wait until *leader* steps down, and record whether it did so in time.
+
+        *since* is the time at which the leader was isolated.
+        """
         await self.observer.until(
             f"{leader} steps down",
             lambda views: (sight := views[leader]) is not None and sight.role != "leader",
@@ -146,7 +149,7 @@ class Lab(FaultInjector):
         self.say("every node serves again")
 
     async def _probe(self, node: str) -> bool:
-        """Write through *node* until ten writes in a row succeed or it has refused for too long."""
+        """Write through *node* until ten writes in a row succeed. Give up after a time limit."""
         patience = SERVE_SECONDS * self.setting.pace
         until = self.now() + 3 * patience
         process, in_a_row, served_at = Process(f"{PROBE}-{node}"), 0, self.now()

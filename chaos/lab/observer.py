@@ -24,7 +24,7 @@ Views = Mapping[str, Sight | None]  # The latest answer of each node, None if it
 
 
 def changes(before: Views, after: Views) -> Iterator[str]:
-    """Yield a sentence for each node that leads, follows another leader, or does not answer."""
+    """Yield a sentence for each node whose role, term, leader or reachability has changed."""
     for name, now in after.items():
         was = before.get(name)
         if now is None:
@@ -51,7 +51,7 @@ def standing(sight: Sight) -> str:
 
 
 def contacts(before: Views, after: Views) -> Iterator[str]:
-    """Yield a sentence for each node that begins or ceases to hear other nodes."""
+    """Yield a sentence for each node that has lost or gained contact with other nodes."""
     for name, now in after.items():
         was = before.get(name)
         if now is not None and was is not None:
@@ -83,7 +83,7 @@ def told(row: Row) -> str:
 
 
 INTERVAL_SECONDS = 0.1
-ANSWER_SECONDS = 1.0  # A healthy node answers `/cluster` sooner, as it asks no other node.
+ANSWER_SECONDS = 1.0  # Enough for `/cluster`, which a node answers without asking other nodes.
 # Nodes ping each other twice a second. A node that was not heard for this long counts as silent.
 HEARD_SECONDS = 1.0
 
@@ -140,7 +140,10 @@ class Observer:
         return dict(self.newest)
 
     async def leader(self, among: set[str] | None = None) -> str:
-        """Wait until a node of *among* (default: all) leads in the newest known term; return it."""
+        """Wait until the newest known term has a leader, and return its name.
+
+        Only the nodes in *among* are considered, by default all.
+        """
         await self.until("a node leads", lambda views: leader_of(views, among) is not None)
         name = leader_of(self.newest, among)
         assert name is not None, "no other task ran since the leader was found"

@@ -1,4 +1,4 @@
-"""Clients that record their requests: one HTTP request, one row.
+"""Clients that record each HTTP request as one row of the history.
 
 They never retry, so that each row has the reply of one node. The outcome is `ok` if the request
 succeeded, `fail` if it certainly did not happen, and `info` if it may have happened. After an

@@ -36,7 +36,7 @@ class Place(NamedTuple):
 
     @classmethod
     def of(cls, target: str, http_port: int) -> Place:
-        """Return a place with this HTTP port. The Raft port is shifted by the same number."""
+        """Return a place with this HTTP port. Both ports are moved by the same offset."""
         usual = cls()
         return cls(target, http_port, usual.raft_port + http_port - usual.http_port)
 
@@ -89,7 +89,7 @@ class Outcome:
 
     @property
     def status(self) -> Status:
-        """Broken if a promise is broken or an expectation was not met.
+        """The status is `broken` if a promise was broken or an expectation was not met.
 
         An unmet expectation does not count if a fault had no effect or if there was no traffic,
         because such a run proves nothing.
@@ -109,7 +109,7 @@ async def run(
     is_paced: bool = False,
     place: Place = HERE,
 ) -> Outcome:
-    """Run *sheet*. With *is_broken*, use the setting that makes it fail.
+    """Run an experiment. With *is_broken*, use the setting that makes it fail.
 
     With *is_paced*, elections and heartbeats take ten times as long, so that a person can follow.
 

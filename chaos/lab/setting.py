@@ -15,7 +15,7 @@ class Setting(NamedTuple):
     slots: int = 4  # Concurrent tasks per worker.
     lease_seconds: float = 3.0
     bug: str | None = None  # Planted in every node; see `chaos/lab/bug_injection.py`.
-    pace: float = 1.0  # Factor on the time for elections, heartbeats and stepping down.
+    pace: float = 1.0  # Elections, heartbeats and stepping down take this many times as long.
     are_requests_keyed: bool = True  # Clients retry with the same idempotency key.
     is_operator_patient: bool = True  # In a rolling restart, the operator waits for each node.
     are_disks_kept: bool = True  # A restarted node still has its data directory.

@@ -25,7 +25,7 @@ HOST = "127.0.0.1"
 # has to wait.
 HELD_BYTES_MAX = 1024 * 1024
 _CHUNK_BYTES = 64 * 1024
-_THROTTLE_SECONDS = 0.01  # Time between the portions of a throttled direction.
+_THROTTLE_SECONDS = 0.01  # A throttled relay forwards some bytes at this interval.
 _RETRANSMISSION_SECONDS = 0.2  # Linux's TCP_RTO_MIN; doubles after each loss (RFC 6298, 5.5).
 _LOSSES_MAX = 6  # How many times in a row one chunk can be lost.
 _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: closing sends a reset.
@@ -184,7 +184,7 @@ class Relay:
 
 
 class _Stream:
-    """One direction of all connections: its fault, its counters, and an event for a new fault."""
+    """The fault and the counters for one direction, which all connections share."""
 
     def __init__(self) -> None:
         self.fault = HEALTHY
@@ -206,7 +206,7 @@ class _Stream:
                 await changed.wait()
 
     async def wait_passable(self, since: float) -> None:
-        """Wait until what was received at *since* may be forwarded."""
+        """Wait until the fault lets data pass that arrived at the time *since*."""
         loop = asyncio.get_running_loop()
         while True:
             wait = since + self.fault.delay_seconds - loop.time()
@@ -250,7 +250,7 @@ class _Connection:
         await self._ended.wait()
 
     async def run(self, there: _Stream, back: _Stream) -> None:
-        """Forward in both directions until both have ended, one fails, or both are reset."""
+        """Forward data in both directions until the connection ends, fails or is reset."""
         self._forwarding = asyncio.create_task(self._forward(there, back))
         try:
             await asyncio.wait((self._forwarding,))

@@ -1,4 +1,4 @@
-"""The undo journal: the faults that a run has injected and not yet undone, on disk.
+"""The undo journal: a file that lists the faults that a run has injected and not yet undone.
 
 Before a fault is injected, the run writes one line of JSON with everything that is needed to undo
 it. A run that ends normally deletes its journal. `quorate chaos heal` reads the journals of killed
@@ -197,7 +197,7 @@ def all_journals() -> Iterator[Left]:
 
 
 def read(path: Path) -> Left | None:
-    """Read a journal. Returns None for an empty journal, whose run was killed at its start."""
+    """Read a journal. Return None if it is empty, because the run was killed at its start."""
     about: Noted | None = None
     faults: dict[str, Noted] = {}
     for line in path.read_text("utf-8").splitlines():

@@ -1,4 +1,4 @@
-"""Saves everything that the checkers read, if a soak was broken or inconclusive."""
+"""Saves the evidence of a soak whose verdict is `broken` or `inconclusive`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.chaos.soak.runner import Soaked
 
 
 def keep(soaked: Soaked, folder: Path) -> None:
-    """Write history, events, views, faults, schedule, story, verdicts and logs to *folder*."""
+    """Write hioutput, events, views, faults, schedule, story, verdicts and logs to *folder*."""
     folder.mkdir(parents=True, exist_ok=True)
     evidence = soaked.evidence
     with (folder / "history.jsonl").open("w", encoding="utf-8") as file:

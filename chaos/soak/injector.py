@@ -35,7 +35,7 @@ class Injector:
         self._harmed: set[str] = set()
         self.done: Counter[str] = Counter()
         self.left_out: dict[str, str] = {}  # Kinds that could not be injected, and why.
-        # Kinds that could not be injected, but would work on this host after some set-up.
+        # Kinds of faults that this host could support, but is not set up for.
         self.withheld: set[str] = set()
 
     async def run(self, schedule: Sequence[Planned], *, began: float) -> None:
@@ -71,8 +71,8 @@ class Injector:
     def _subjects(self, planned: Planned) -> Iterator[list[str]]:
         """Yield the processes that the fault hits, and reserve them until the context ends."""
         chosen = self._choose(planned)
-        # A fault that hits everyone reserves nothing. Either no other fault overlaps with it, or it
-        # is a ring of majorities, which affects only links.
+        # A fault that hits all processes need not reserve them. Such a fault runs alone, except for
+        # the ring of majorities, which affects only links.
         harmed = set() if planned.role is Role.EVERYONE else set(chosen)
         self._harmed |= harmed
         try:
@@ -146,7 +146,7 @@ class Injector:
                 await target.cut(links)
 
     async def _wait(self, planned: Planned, links: Sequence[NetworkLink]) -> None:
-        """Wait for the fault's duration; if it flaps, heal and cut the links again and again."""
+        """Wait for the fault's duration. Meanwhile, heal and cut flapping links again and again."""
         if planned.kind != "flapping":
             await asyncio.sleep(planned.seconds)
             return

@@ -67,7 +67,7 @@ class Soaked:
 
     @property
     def status(self) -> Status:
-        """The worst verdict; at best inconclusive if an expectation was not met."""
+        """The worst verdict. If an expectation was not met, `held` becomes `inconclusive`."""
         status = worst(self.verdicts[name] for name in PROMISES)
         is_whole = all(each.is_met for each in self.expectations)
         return Status.INCONCLUSIVE if status is Status.HELD and not is_whole else status
@@ -103,7 +103,7 @@ class Soaked:
 
 
 class SoakLab(Lab):
-    """A lab that reads all tasks as a list, because there are too many to read one by one."""
+    """A lab that gets its tasks from the task list, as there are too many to read one by one."""
 
     start_seconds: ClassVar[float] = WELL_SECONDS
 

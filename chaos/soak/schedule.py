@@ -18,7 +18,7 @@ class Scope(StrEnum):
     NODES = "nodes"
     LINKS = "links"
     WORKERS = "workers"
-    ALL = "all"  # At least a majority of the processes, so no other fault may overlap with it.
+    ALL = "all"  # The fault hits a majority or more, so no other fault may overlap with it.
 
 
 class Role(StrEnum):
@@ -80,7 +80,7 @@ class Planned(NamedTuple):
     seconds: float
     kind: str
     role: Role
-    pick: float  # From 0 to 1: which process to choose from the list of those with this role.
+    pick: float  # A number from 0 to 1 that selects one of the processes with this role.
 
     def __str__(self) -> str:
         return f"{self.at:+8.2f} s  {self.kind} ({self.role}) for {self.seconds:.2f} s"
@@ -108,7 +108,10 @@ def draw(seed: int, seconds: float, kinds: Sequence[Kind] = KINDS) -> list[Plann
 def _episode(
     rng: random.Random, scopes: dict[Scope, Iterator[Kind]], begin: float
 ) -> list[Planned]:
-    """Choose overlapping faults of different scopes, or a single one that leaves no majority."""
+    """Choose the faults of one episode.
+
+    These are either overlapping faults of different scopes, or one fault with `Scope.ALL`.
+    """
     few = [scope for scope in scopes if scope is not Scope.ALL]
     if Scope.ALL in scopes and (not few or rng.random() < ALL_SHARE):
         return [_fault(rng, next(scopes[Scope.ALL]), begin)]

@@ -20,8 +20,7 @@ WAIT_SECONDS = 2.0
 WORK_SECONDS_MAX = 0.1
 PAUSE_SECONDS = 0.2  # Pause after a refused or unanswered request.
 REPEAT_SECONDS = 20.0  # How long to repeat a report that may not have arrived.
-# Share of the tasks for which the worker stops its heartbeats until the lease has expired, and then
-# reports a result.
+# For this share of the tasks, the worker lets the lease expire and then reports a result anyway.
 ZOMBIE_SHARE = 0.01
 _ENDS = {"complete": 80, "fail": 12, "release": 8}
 
@@ -113,7 +112,7 @@ class RecordedWorker:
     async def _move(self) -> None:
         """Continue on another node, under a new process name in the history.
 
-        The new node may return an older state, which checkers allow only for a new process.
+        The new node may return an older state. The checkers allow this only if the process is new.
         """
         others = [node for node in self._lab.target.nodes if node != self._node]
         self._node = self._random.choice(others or [self._node])

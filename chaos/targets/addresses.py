@@ -10,7 +10,7 @@ _POOL = ipaddress.IPv4Network("10.222.0.0/16")
 
 
 def free_subnet(taken: Iterable[str]) -> str:
-    """Return a random /24 outside *taken*; random because two runs may choose at the same time."""
+    """Return a /24 subnet outside *taken*. It is random, so that parallel runs rarely collide."""
     networks = [ipaddress.ip_network(subnet) for subnet in taken]
     used = [network for network in networks if isinstance(network, ipaddress.IPv4Network)]
     free = [

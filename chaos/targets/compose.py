@@ -50,7 +50,7 @@ class Compose:
         self._command: Sequence[str] = ()
 
     async def up(self, *services: str, **scales: int) -> None:
-        """Start these services and their dependencies, or scale services. Others do not change.
+        """Start *services* with their dependencies, or scale the services in *scales*.
 
         Raises:
             Unsupported: compose is not available or fails; the message has its output.

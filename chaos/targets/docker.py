@@ -85,7 +85,7 @@ class DockerTarget(Impairing):
         }
 
     def session_of(self, worker: str) -> str | None:
-        """Return the worker's id in the cluster. Its name there is the id of its container."""
+        """Return the worker's session id. The worker is registered under its container's id."""
         for url in self._urls.values():
             try:
                 with urllib.request.urlopen(  # noqa: S310 - a URL of ours.

@@ -83,7 +83,7 @@ class NetworkLinks:
             yield
 
     async def come_back(self, node: str) -> None:
-        """Restore the faults on *node*'s links after its return; its address may have changed."""
+        """Restore the faults on the links of a node that is back, perhaps at a new address."""
         async with self._turn:
             await self._impose(ends(link for link in self._conditions if node in link))
 
@@ -182,4 +182,4 @@ class Impairing(ABC):
 
     @abstractmethod
     async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
-        """Change the fields of the links' `target.Condition` that *changes* names."""
+        """Apply *changes* to the `target.Condition` of these links."""

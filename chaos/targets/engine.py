@@ -25,7 +25,7 @@ SOURCES = "quorate.sources"  # Image label with the hash of the source files.
 BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.12-slim", "quorate-base:local"
 ANSWER_SECONDS = 60
 PAUSES = 5
-REMOVALS = 10  # Attempts to remove a project, because an object may be in use for a moment.
+REMOVALS = 10  # How often to try to remove a project. Its objects may be in use for a moment.
 INSTEAD = "--target local needs no Docker"
 
 
@@ -43,7 +43,7 @@ class State(NamedTuple):
 
 
 class Refused(QuorateError):
-    """The engine refused a request or did not answer in time. The engine wrote the message."""
+    """The engine refused a request or did not answer in time. The message is the engine's."""
 
 
 class Engine:
@@ -104,7 +104,7 @@ class Engine:
         raise Refused(f"the engine did not remove {', '.join(left)}")
 
     def _remove_what_is_left(self, project: str) -> list[str]:
-        """Try a single time to remove everything of a project; return what existed before."""
+        """Try once to remove all objects of a project. Return the objects that were found."""
         mine = {"label": f"{PROJECT}={project}"}
         there = []
         for container in self._client.containers.list(all=True, filters=mine, ignore_removed=True):
@@ -192,7 +192,7 @@ class Engine:
         return {each["IPv4Address"].split("/")[0] for each in told["Containers"].values()}
 
     def unplug(self, container: str, network: str) -> None:
-        """Disconnect the container, which removes its interface, address and name there."""
+        """Disconnect the container. It loses its interface, address and name in the network."""
         self._api.disconnect_container_from_network(container, network)
 
     def plug(self, container: str, network: str, *, address: str, aliases: Sequence[str]) -> None:
@@ -269,7 +269,10 @@ class Engine:
         return tag
 
     def _base_image(self, sources: Path) -> str:
-        """Return $BASE_IMAGE, else the Dockerfile's image, else one with the host's Python."""
+        """Return the base image: $BASE_IMAGE if it is set, or else the Dockerfile's default.
+
+        If the default cannot be pulled, build an image with the host's Python.
+        """
         asked = os.environ.get("BASE_IMAGE")
         if asked:
             return asked

@@ -258,7 +258,7 @@ def _as_fault(condition: Condition) -> Fault:
 
 
 def _held_back(relay: Relay) -> int:
-    """Return how many bytes the relay ever delayed, plus the connections that it reset."""
+    """Return the number of delayed bytes plus the number of reset connections."""
     return relay.connections_reset + sum(relay.bytes_held_back(direction) for direction in BOTH)
 
 

@@ -31,7 +31,7 @@ Run = Callable[[Sequence[str], str], str]  # Takes a command and its input, retu
 
 
 class Failed(QuorateError):
-    """A program in the namespace failed. The program wrote the message."""
+    """A program in the namespace failed. The message is the program's output."""
 
 
 class Interfaces:
@@ -122,7 +122,7 @@ def _unqueue(interface: str) -> str:
 
 
 def _is_host_of(container: str, pid: int) -> bool:
-    """Whether this process can enter the container's namespace: it is root on the same host."""
+    """Whether this process can enter the container's namespace, as root on the same host."""
     if os.geteuid() != 0 or not all(map(shutil.which, ("nsenter", "iptables", "tc", "ip"))):
         return False
     try:

@@ -1,4 +1,4 @@
-"""Input for iptables and tc, and the packet counters in their output. Text only.
+"""Builds the input for iptables and tc, and reads the packet counters from their output.
 
 `network_namespaces` runs the programs. Packets are dropped where they arrive, so that a rule
 affects one direction only. They are delayed where they are sent, because only outgoing packets are
@@ -19,8 +19,8 @@ _FIRST_CLASS = 0x10
 def rules(sources: Mapping[str, Condition], *, one_way: Collection[str] = ()) -> str:
     """Return input for `iptables-restore --noflush` that handles packets from these addresses.
 
-    If an address in *one_way* is cut, this node can still send to it. For that, TCP needs the
-    acknowledgements from there, so only packets that contain data or open a connection are dropped.
+    For addresses in *one_way*, only packets that contain data or open a connection are dropped. TCP
+    acknowledgements still arrive, so that this node can still send to these addresses.
     """
     lines = [
         f"-A {CHAIN} -s {address}/32 {fate}"
@@ -37,7 +37,7 @@ def _fates(condition: Condition, *, is_one_way: bool) -> Iterator[str]:
     elif condition.is_cut:
         yield "-j DROP"
     elif condition.is_reset:
-        # Let resets pass. Otherwise, with both directions reset, neither end would get a reset.
+        # Let TCP resets pass. If both nodes rejected them, neither node would get a reset.
         yield "-p tcp ! --tcp-flags RST RST -j REJECT --reject-with tcp-reset"
     elif condition.loss:
         yield f"-m statistic --mode random --probability {condition.loss:.4f} -j DROP"

@@ -1,4 +1,4 @@
-"""The interface of a target: a running cluster and the faults that it supports, each with its undo.
+"""The interface of a target: a running cluster in which faults can be injected and undone.
 
 Nodes are named by their ids, workers by their names, and a network link by a pair of nodes. A
 target raises `Unsupported` for what it cannot do. Each fault has an observable effect, which shows
@@ -66,7 +66,7 @@ class Target(Protocol):
         """The worker's id in the cluster, or None before it has joined."""
 
     def logs(self) -> Mapping[str, str]:
-        """The log of each process, by name. Of a long log, only the newest part."""
+        """The log of each process, by name. Long logs are cut to their newest part."""
 
     async def start(self) -> None:
         """Start the cluster and wait until it serves."""
@@ -95,7 +95,10 @@ class Target(Protocol):
         """Start everything that has ended, nodes first."""
 
     async def freeze(self, name: str) -> None:
-        """Stop a process, but keep its connections. `thaw` undoes it, `is_stopped` shows it."""
+        """Freeze a process. Its connections stay open.
+
+        `thaw` undoes this, and `is_stopped` shows the effect.
+        """
 
     async def thaw(self, name: str) -> None:
         """Let a frozen process continue."""
@@ -142,12 +145,13 @@ class Target(Protocol):
         """Repair every link."""
 
     async def held_back(self) -> int:
-        """Return how much was dropped, reset or delayed since the last `mend`, in bytes, packets or
-        connections.
+        """Return how much traffic was dropped, reset or delayed since the last `mend`.
+
+        The unit is bytes, packets or connections, depending on the fault and the target.
         """
 
     async def disconnect(self, node: str) -> None:
-        """Disconnect a node from the others, not from clients. `is_disconnected` shows it."""
+        """Disconnect a node from the other nodes. Clients can still reach it."""
 
     async def reconnect(self, node: str, *, changed_address: bool = False) -> None:
         """Reconnect a node under the same name, with the same address or a new one."""
@@ -173,7 +177,7 @@ def alone(node: str, nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
 
 
 def deaf(node: str, nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
-    """Return the links to *node*: it can send but not receive."""
+    """Return the links to *node*. If they are cut, the node can send but not receive."""
     return tuple((other, node) for other in nodes if other != node)
 
 
@@ -186,8 +190,8 @@ def apart(some: Iterable[str], others: Iterable[str]) -> tuple[NetworkLink, ...]
 def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     """Return the links between nodes that are not neighbours in a ring.
 
-    Each node sees a majority, and no two see the same one (Jepsen's majorities-ring). Three nodes
-    are all neighbours, so each link between them is cut in one direction.
+    If these links are cut, each node reaches a different majority (Jepsen's majorities-ring). In a
+    ring of three, all nodes are neighbours, so one direction of each link is returned instead.
     """
     names = list(nodes)
     count = len(names)

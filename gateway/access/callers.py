@@ -22,7 +22,7 @@ class Caller(NamedTuple):
 
     name: str
     roles: frozenset[Role]  # The token's roles, and the roles that these include.
-    queues: tuple[str, ...] | None = None  # The patterns of the token; None: all queues.
+    queues: tuple[str, ...] | None = None  # Patterns of the allowed queues. None allows all.
 
     @property
     def is_limited(self) -> bool:
@@ -51,7 +51,7 @@ class Caller(NamedTuple):
             )
 
     def check_queue(self, queue: str | None) -> None:
-        """Refuse a queue that the token is not valid for, and a request for all queues (None).
+        """Refuse the request unless the token is valid for the queue. None means all queues.
 
         Raises:
             Problem: 403 naming the token's queues.

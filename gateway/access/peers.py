@@ -47,9 +47,10 @@ class Peers:
         return self._trust.tls
 
     def link_key(self, path: str) -> str:
-        """The key in a link to *path*, instead of the token, which browsers do not send with links.
+        """Return a key that authorizes a link to *path*.
 
-        All nodes with the same secret accept this key.
+        Links need a key because a browser sends no token when it follows one. All nodes with the
+        same secret accept the key.
         """
         return hmac.digest(
             self._link_secret, _LINK + path.encode("utf-8", "replace"), "sha256"

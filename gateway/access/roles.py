@@ -25,5 +25,5 @@ _INCLUDED = {Role.OPERATE: (Role.READ,), Role.ADMIN: ALL}
 
 
 def with_included(roles: Iterable[Role]) -> frozenset[Role]:
-    """The given roles, and those that they include."""
+    """Return the given roles, together with the roles that they include."""
     return frozenset(each for role in roles for each in (role, *_INCLUDED.get(role, ())))

@@ -109,7 +109,7 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
 
 
 async def _find(replica: Replica, query: Query[A | None]) -> A | None:
-    """Find a record. This node may not have it yet, although the caller has just created it."""
+    """Find a record. If this node does not have it yet, try again with a linearizable read."""
     found = (await replica.read(query, consistency=Consistency.STALE)).value
     return found if found is not None else (await replica.read(query)).value
 
@@ -122,7 +122,7 @@ def _queue_of(replica: Replica, kind: Kind) -> str:
 
 # Queries that count tasks. They must name a queue.
 _COUNTING = (queries.CountTasks, queries.ListFailures)
-_UNLIMITED = (  # Queries whose answers do not mention queues, or whose caller was checked.
+_UNLIMITED = (  # These queries reveal no queues, or the caller was already checked.
     *(queries.Span, queries.Count, queries.WorkerProgress),
     *(flow_queries.GetLimit, flow_queries.ListLimits),
 )

@@ -12,7 +12,7 @@ from quorate.gateway.access.callers import Caller
 
 R = TypeVar("R")
 
-# Workers send these commands all the time, and the resulting events have the worker's id.
+# These commands are not signed: they are frequent, and their events already name the worker.
 _OF_WORKERS = (
     *(commands.Register, commands.Offer, commands.Heartbeat, commands.Leave),
     *(commands.Complete, commands.Fail, commands.Release, commands.Report),
@@ -20,10 +20,10 @@ _OF_WORKERS = (
 
 
 def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
-    """The command with the caller's name, which tasks show as `submitted_by`, and events as `by`.
+    """Add the caller's name to the command. Tasks show it as `submitted_by`, events as `by`.
 
-    Nodes with earlier *rules* cannot read signed commands. With such rules, the command is returned
-    unchanged.
+    If *rules* is older than `SIGNED_FROM`, only submissions get the name, because old nodes cannot
+    read a `Signed` command.
     """
     if isinstance(command, Submit):
         return cast("Command[R]", _signed_tasks(command, caller.name))

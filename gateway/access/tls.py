@@ -13,7 +13,7 @@ from quorate.gateway.access.watched_files import WatchedFiles
 class TlsFiles(NamedTuple):
     """PEM files."""
 
-    certificate: Path  # With the intermediate authorities, if there are any.
+    certificate: Path  # The file also contains any intermediate certificates.
     key: Path
     # If given, clients need a certificate from this authority.
     client_authority: Path | None = None

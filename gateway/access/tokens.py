@@ -38,7 +38,8 @@ class Token(NamedTuple):
     name: str  # Several tokens may have the same name, for example while one replaces the other.
     digest: bytes
     roles: tuple[Role, ...]
-    queues: tuple[str, ...] | None = None  # Patterns, in which `*` stands for any text; None: all.
+    # Patterns of the allowed queues, in which `*` stands for any text. None allows all queues.
+    queues: tuple[str, ...] | None = None
 
 
 def new_token() -> str:
@@ -154,13 +155,13 @@ def _valid(given: Mapping[str, Any]) -> Token:
 def _texts(
     name: str, field: str, given: object, known: Sequence[str] | None = None
 ) -> tuple[str, ...]:
-    """A list of names. They must be in *known*; if that is None, they are patterns for queues."""
+    """Validate a list of names from *known*, or a list of queue patterns if *known* is None."""
     if not isinstance(given, list) or not 0 < len(given) <= PATTERNS_MAX:
         raise ConfigurationError(f"{field} of {name}: must be a list of 1 to {PATTERNS_MAX} names")
     for each in given:
         if known is not None and each not in known:
             raise ConfigurationError(
-                f"{field} of {name}: must be some of {', '.join(known)}, not {each!r:.64}"
+                f"{field} of {name}: each must be one of {', '.join(known)}, not {each!r:.64}"
             )
         if known is None and (not isinstance(each, str) or not _PATTERN.fullmatch(each)):
             raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""A value from files that are read again when one of them changes.
+"""Loads a value from files, and loads it again when one of the files changes.
 
 If the new content is not usable, the former value stays, and the log says why.
 """
@@ -32,7 +32,8 @@ class WatchedFiles(Generic[T]):
         self._option = option
         self._paths = tuple(paths)
         self._load = load
-        # Look before reading the files, so that a change during the reading is noticed later.
+        # Record the state of the files first, so that a change while they are read is noticed
+        # later.
         self._state = self._look()
         self.value = load()
         self._listeners: list[Callable[[], None]] = []

@@ -1,8 +1,8 @@
 // Who uses this page, and what they may do.
 //
-// The token is in `sessionStorage`, and each request sends it in a header. Unlike a cookie, no page
-// of another site or port can make the browser send it. The browser deletes the token when the tab
-// is closed.
+// The token is in `sessionStorage`, and each request sends it in a header. A cookie would be less
+// safe, because pages of other sites or ports could make the browser send it. The browser deletes
+// the token when the tab is closed.
 
 const KEY = "token";
 
@@ -13,7 +13,7 @@ export function token() {
 	try {
 		return sessionStorage.getItem(KEY);
 	} catch {
-		return null; // The browser stores nothing for this site.
+		return null; // The browser has disabled storage for this site.
 	}
 }
 

@@ -18,12 +18,15 @@ export class Problem extends Error {
 	}
 }
 
-/** Read `path`. `query` may have members without a value; they are left out. */
+/** Read `path`. Members of `query` without a value are left out. */
 export function get(path, query = {}) {
 	return ask("GET", path, { query });
 }
 
-/** Read the node's own state, which works without a quorum, but includes this page's changes. */
+/**
+ * Read from the node's own state, which needs no quorum. The answer includes all changes that this
+ * page has made.
+ */
 export function read(path, query = {}) {
 	return get(path, { ...query, consistency: "stale", min_index: written.index || null });
 }

@@ -26,7 +26,7 @@ import { button, empty, link, p } from "./parts.js";
 import { current, go, to } from "./route.js";
 
 const LEARN_MS = 30_000;
-const STALE_SECONDS = 5; // An election takes less time.
+const STALE_SECONDS = 5; // This is longer than an election takes.
 const main = document.getElementById("main");
 let shown = { live: null, page: null, path: null };
 
@@ -53,7 +53,7 @@ function open() {
 	const isSame = shown.page === page && String(shown.path) === String(route.path);
 	const view = { page, path: route.path, data: isSame ? shown.data : null };
 	shown = view;
-	if (page) load(view, route); // The node answers while the browser draws the rest.
+	if (page) load(view, route); // Request the data first, and draw the rest in the meantime.
 	header();
 	if (!page) return missing();
 	document.title = `${page.title(route)} · Quorate`;
@@ -116,7 +116,7 @@ function missing() {
 	paint(main, empty("There is no such page", p(link([], "Go to the overview"))));
 }
 
-/** Continue a page that another node served until it stopped answering. */
+/** Tell the user that the page has moved here, because the previous node stopped answering. */
 function arrive({ path, query }) {
 	const { left, theme, ...rest } = query;
 	history.replaceState(null, "", to(path, rest));

@@ -1,4 +1,4 @@
-// Ask before an action, and tell what it did.
+// Dialogs that confirm an action, and messages that report its outcome.
 
 import { h, paint } from "./dom.js";
 import { button } from "./parts.js";
@@ -38,8 +38,9 @@ function show() {
 }
 
 /**
- * Ask once. Resolves to the values of the `fields` (`[name, label, example, required, value]`) if the user
- * agrees, else to null. The button has the first word of the question, unless there is a `verb`.
+ * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
+ * null. Each field is `[name, label, example, required, value]`. The button's label is `verb`, by
+ * default the first word of the question.
  */
 export function agreed({ question, detail, fields = [], verb, isDangerous = false }) {
 	return new Promise((resolve) => {
@@ -104,7 +105,7 @@ export async function ask({ run, done, undo, ...question }) {
 	if (values) await act(() => run(values), done, undo);
 }
 
-/** Run an action, and tell how it went. */
+/** Run an action, and show its outcome. */
 export async function act(run, done, undo) {
 	try {
 		await run();

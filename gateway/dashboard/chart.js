@@ -14,9 +14,9 @@ const WORDS = {
 };
 
 /**
- * A figure. `lines` are `{ name, values, kind }`. A value stands for `step` seconds, and the last
- * one ends at `until`. `span` is the number of steps shown. `written` turns a value into text.
- * `round` returns the next round value, for the scale.
+ * A line chart. Each of the `lines` is `{ name, values, kind }`. Each value covers `step` seconds,
+ * and the last step ends at `until`. `span` is the number of steps shown. `written` formats a
+ * value. `round` rounds a value up for the scale.
  */
 export function chart(options) {
 	const { title, lines, marks, until, step, span, written, round = nice, width = 600 } = options;
@@ -101,8 +101,8 @@ export function spark(values, label) {
 }
 
 /**
- * Marks that are less than `apart` milliseconds apart are merged. If one of them is an election,
- * its sign is shown.
+ * Merge marks that are less than `apart` milliseconds from each other. A group that includes an
+ * election gets the symbol for elections.
  */
 function grouped(marks, apart) {
 	const groups = [];
@@ -119,7 +119,7 @@ function grouped(marks, apart) {
 	return groups;
 }
 
-/** After a gap, a line begins again. */
+/** The SVG path command for a point: start a new line after a gap, or else continue the line. */
 const command = (values, at) => ((values[at - 1] ?? null) === null ? "M" : "L");
 
 /** Steps without a value are gaps. */
@@ -132,13 +132,13 @@ function path(values, span, x, y) {
 	return points.join("");
 }
 
-/** The next duration that is round in its unit. */
+/** Round a duration up to a simple number of seconds, minutes, hours or days. */
 export function niceDuration(seconds) {
 	const unit = [86400, 3600, 60].find((each) => seconds > each) ?? 1;
 	return nice(seconds / unit) * unit;
 }
 
-/** The next round number. */
+/** Round up to a simple number, such as 150 or 4,000. */
 function nice(value) {
 	if (value <= 0) return 1;
 	const power = 10 ** Math.floor(Math.log10(value));

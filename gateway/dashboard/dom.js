@@ -2,7 +2,7 @@
 // Elements that stay keep their focus, selection and scroll position. Text is never read as HTML.
 
 const SVG = "http://www.w3.org/2000/svg";
-// These characters change the direction of writing, also for the words around a user's text.
+// These characters change the text direction. In a user's text, they would affect nearby words too.
 const TURNS = /[\u202a-\u202e\u2066-\u2069]/g;
 
 /**
@@ -88,6 +88,6 @@ function set(node, name, value) {
 }
 
 function styled(node, properties) {
-	// The content security policy forbids `style` attributes, but not this.
+	// The content security policy forbids `style` attributes, but scripts may set style properties.
 	for (const [name, value] of Object.entries(properties)) node.style.setProperty(name, value);
 }

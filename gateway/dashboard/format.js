@@ -1,4 +1,4 @@
-// Numbers, durations and times as text. Times are local; their titles show UTC and the age.
+// Numbers, durations and times as text. Times are local; their tooltips show UTC and the age.
 
 import { h } from "./dom.js";
 
@@ -9,7 +9,7 @@ const UNITS = [
 	[1, "s"],
 ];
 
-/** An integer. `Intl` does the same, but is slow to load. */
+/** Format an integer with commas. `Intl` can do this too, but is slow to load. */
 export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
 export function compact(value) {
@@ -21,7 +21,7 @@ export function compact(value) {
 export const counted = (count, what, many = `${what}s`) =>
 	`${number(count)} ${count === 1 ? what : many}`;
 
-/** The space between a number and its unit never breaks the line. */
+/** Join a number and its unit with a non-breaking space. */
 const amount = (count, unit) => `${count}\u00a0${unit}`;
 
 /** A duration with up to two units: `1.1 ms`, `0.4 s`, `3 min 5 s`, `2 days`. */
@@ -63,7 +63,7 @@ export function relative(seconds) {
 
 const clock = { errorMs: 0 };
 
-/** Compare this computer's clock with the time that a node has sent, which is in whole seconds. */
+/** Record how far the browser's clock is from the node's. `sent` is accurate only to a second. */
 export function compareClock(sent) {
 	const error = Date.now() - Date.parse(sent);
 	clock.errorMs = Math.abs(error) > 3000 ? error : 0;
@@ -89,7 +89,7 @@ const dayAndClock = (date, timeZone) =>
 				.split(", ")
 		: [date.toDateString().replace(/^\w+ (\w+) 0?(\d+)/, "$2 $1"), date.toTimeString().slice(0, 8)];
 
-/** An RFC 3339 time as `text`. The title shows it in another form too, and in UTC. */
+/** A `<time>` element that shows `text`. Its tooltip shows `other` and the time in UTC. */
 function stamp(written, text, other) {
 	const title = `${other}, ${written.replace("T", " ").replace("Z", " UTC")}`;
 	return h("time", { datetime: written, title }, text);

@@ -1,15 +1,15 @@
 // Keep the shown page up to date: at once when a matching event arrives, and every few seconds.
 //
-// The page is a small load for a node, also in a large cluster: requests that take long are sent
-// less often, and a stream with too many events is replaced by the regular requests.
+// Two rules keep the load on the node low: slow requests are sent less often, and the event stream
+// is closed if it has too many events.
 
 import { findLiving, nodes } from "./nodes.js";
 import { eventsFrom } from "./stream.js";
 
 const EVERY_MS = 2_000;
 const SOON_MS = 150; // One action often causes several events.
-const SHARE = 50; // Wait 50 times as long as the last answer took,
-const WAIT_MS_MAX = 5_000; // but not longer than this, if a page does not say otherwise.
+const SHARE = 50; // The pause is this many times as long as the last request took.
+const WAIT_MS_MAX = 5_000; // The longest such pause, unless the page sets its own.
 const EVENTS_MAX = 200; // Per second.
 const AGAIN_MS = 30_000;
 
@@ -41,7 +41,8 @@ export class Live {
 	}
 
 	resume() {
-		// Load first: a browser has six connections to a node, and the stream keeps one of them.
+		// Load the data before opening the stream, which takes one of the browser's six
+		// connections.
 		this.refresh();
 		this.listen();
 	}
@@ -74,12 +75,12 @@ export class Live {
 		this.isStale = true;
 	}
 
-	/** How long to wait after an answer: at least `least`, and long enough to be no burden. */
+	/** The pause after an answer: at least `least`, and longer if the answer was slow. */
 	pauseOf(least) {
 		return Math.max(least, Math.min(SHARE * this.took, this.pauseMax));
 	}
 
-	/** Load again soon, because something has changed, but not after every change. */
+	/** Load again soon after a change. Several changes in a short time cause only one request. */
 	changed() {
 		if (this.isLoading) return this.again();
 		if (this.isWaiting) return;
@@ -108,7 +109,8 @@ export class Live {
 		for (const kind of KINDS) source.addEventListener(kind, hear);
 		source.onerror = () => {
 			if (this.source !== source) return;
-			if (source.readyState === EventSource.CLOSED) this.rest(); // It was refused: too many readers.
+			// A closed stream was refused, because the node has too many readers.
+			if (source.readyState === EventSource.CLOSED) this.rest();
 			if (!nodes.isLost) this.changed(); // The next request shows whether the node still answers.
 		};
 	}

@@ -6,12 +6,12 @@ import { link } from "./parts.js";
 
 const STEPS = 5; // How many steps the scale has.
 const SPAN_MIN = 50; // Entries.
-const GROWTH_SECONDS = 8; // The scale has room for the new entries of this many seconds.
+const GROWTH_SECONDS = 8; // The scale covers at least this many seconds of the log's growth.
 // The nodes answer at different times, so a lag of a few entries is normal.
 const IN_FLIGHT = 10;
 const IN_FLIGHT_SECONDS = 0.3;
 
-/** Where each node's log ends, and the scale for it. `before` is the former result. */
+/** Find where each node's log ends, and choose a scale. `before` is the previous result. */
 export function measured(listed, before) {
 	const at = performance.now();
 	const ends = new Map();
@@ -41,7 +41,7 @@ function heardOf(id, listed) {
 	return index ? { applied: index, stored: index } : {};
 }
 
-/** The next larger of 50, 100, 250, 500, 1,000 … */
+/** Round up to 50, 100, 250, 500, 1,000 and so on. */
 function round(value) {
 	const unit = 10 ** Math.floor(Math.log10(value));
 	return unit * [1, 2.5, 5, 10].find((factor) => factor * unit >= value);

@@ -1,4 +1,4 @@
-// Actions on all tasks that match a filter: count first, ask once, and tell when it is done.
+// Actions on all tasks that match a filter: count the tasks, ask the user, and report the outcome.
 
 import { change, get, part } from "./api.js";
 import { agreed, tell } from "./ask.js";
@@ -23,7 +23,7 @@ const ACTIONS = {
 	},
 };
 
-/** Run `action` on all tasks that match `filter`, if the user agrees to their number. */
+/** Show how many tasks match `filter`. If the user confirms, run `action` on them. */
 export async function changeAll(action, filter) {
 	const { verb, past, detail } = ACTIONS[action];
 	try {
@@ -46,7 +46,7 @@ export async function changeAll(action, filter) {
 	}
 }
 
-/** Tell when an operation has finished. */
+/** Show a message when the operation has finished. */
 export function follow(id, past) {
 	const timer = setInterval(async () => {
 		const operation = await get(`operations/${part(id)}`).catch(() => null);

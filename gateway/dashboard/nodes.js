@@ -1,4 +1,4 @@
-// The node that serves this page, and the others. If it stops, the page continues on another one.
+// Tracks the nodes. If the node that serves this page stops, the page moves to another node.
 
 import { authorization } from "./access.js";
 import { get } from "./api.js";
@@ -9,7 +9,7 @@ const ANSWER_MS = 1_500;
 
 export const nodes = { own: null, others: [], isLost: false, lostAt: null };
 
-/** Learn the nodes. `own` stays null if a gateway or a proxy serves this page. */
+/** Remember the nodes. `own` stays null if a gateway or a proxy serves this page. */
 function learn(listed) {
 	nodes.own = listed.find((node) => node.url && sameHost(node.url))?.id ?? null;
 	nodes.others = listed.filter(
@@ -45,7 +45,8 @@ async function look(tell) {
 		if (round >= TRIES) {
 			const living = await Promise.any(
 				nodes.others.map(async (node) => {
-					// The page cannot read an answer of another origin, but learns that there is one.
+					// The page cannot read a response from another origin, but can tell that one
+					// arrived.
 					if (await answers(`${node.url}/livez`, "no-cors")) return node;
 					throw new Error(node.id);
 				}),
@@ -71,7 +72,7 @@ async function answers(url, mode) {
 			headers: mode === "same-origin" ? authorization() : {},
 			signal: AbortSignal.timeout(ANSWER_MS),
 		});
-		return response.status < 500; // A node that wants another token answers too.
+		return response.status < 500; // A node that rejects the token is still alive.
 	} catch {
 		return false;
 	}
@@ -84,12 +85,12 @@ function continueOn(node) {
 	const { theme } = document.documentElement.dataset;
 	if (theme) told.set("theme", theme);
 	location.replace(`${node.url}/${path}?${told}`);
-	return new Promise(() => {}); // This page ends here.
+	return new Promise(() => {}); // Never resolve, because the browser is leaving this page.
 }
 
 let reading = null;
 
-/** The nodes, each as it sees the cluster. */
+/** Read each node's view of the cluster. */
 export function readNodes() {
 	reading ??= get("cluster/nodes")
 		.then(({ nodes: listed }) => {

@@ -1,11 +1,11 @@
-// What several pages show in the same way.
+// Elements that several pages share.
 
 import { may } from "./access.js";
 import { h } from "./dom.js";
 import { shortId } from "./format.js";
 import { to } from "./route.js";
 
-// A sign for each status: colour is never the only difference.
+// Each status has a symbol, so that users need not rely on colour.
 const SIGNS = {
 	scheduled: ["◷", "quiet"],
 	blocked: ["◌", "quiet"],
@@ -52,7 +52,9 @@ export function mark(colour) {
 	return h("span", { class: `mark ${colour}`, role: "img", "aria-label": label }, sign);
 }
 
-/** The sign stands before the name in a table: on a phone, a long name leaves no space after it. */
+/**
+ * In a table, put this symbol before the name. On a phone, a long name would push it out of view.
+ */
 const signTag = (sign, label, colour = "") =>
 	h(
 		"span",
@@ -109,11 +111,11 @@ export function button(label, run, options = {}) {
 	return h("button", { type: "button", onclick: run, ...options }, label);
 }
 
-/** A button that changes something. It is not there for users without the role. */
+/** A button that changes something. Only users with the required role see it. */
 export const actionButton = (label, run, { role = "operate", ...options } = {}) =>
 	may(role) && button(label, run, options);
 
-/** An action in a row. Screen readers also say what it acts on. */
+/** A button in a table row. For screen readers, its label includes the row's name. */
 export const rowButton = (label, name, run, options) =>
 	actionButton(label, run, { "aria-label": `${label} ${name}`, ...options });
 
@@ -123,7 +125,7 @@ export const nextPage = (path, query, label = "Older →") =>
 
 export const previousPage = () => button("← Back", () => history.back(), { "data-previous": true });
 
-/** The filters `names`, each as a link that removes it. */
+/** Show each filter in `names` as a link that removes the filter. */
 export const removable = (path, filters, names = Object.keys(filters)) =>
 	names.map((name) =>
 		h("a.tag", { href: to(path, { ...filters, [name]: null }) }, `${name}: ${filters[name]} ✕`),
@@ -133,13 +135,13 @@ export function empty(title, ...content) {
 	return h("section.empty", h("h2", title), content);
 }
 
-/** The command that sends `body`, which is JSON. */
+/** A `curl` command that sends `body` as JSON. */
 export const request = (path, body, options = "") =>
 	command(
 		`curl ${options}${location.origin}/${path} -H 'Content-Type: application/json' \\\n  -d '${body}'`,
 	);
 
-/** How to start a worker that takes tasks from `queue`, whose name needs no quotes in a shell. */
+/** The command that starts a worker for `queue`. Queue names need no quotes in a shell. */
 export const startWorker = (queue, tags = []) => [
 	p("Start a worker that has the handler:"),
 	command(

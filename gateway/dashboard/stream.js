@@ -4,7 +4,7 @@ import { authorization, token } from "./access.js";
 
 const AGAIN_MS = 1_000;
 
-/** An `EventSource`, or something that is used like one. */
+/** An `EventSource`. If there is a token, a `TokenSource` takes its place. */
 export const eventsFrom = (url) => (token() ? new TokenSource(url) : new EventSource(url));
 
 /** Reports the kind of each event, but not its data. */

@@ -1,4 +1,4 @@
-// The chosen theme. This script is no module, so it runs before the page is painted.
+// Apply the chosen theme. This script is not a module, so it runs before the page is painted.
 {
 	const chosen = new URLSearchParams(location.hash.split("?")[1]).get("theme");
 	let theme = chosen;

@@ -4,14 +4,14 @@
 
 import { brief, counted, duration, number, rough, since } from "./format.js";
 
-const LONG_SECONDS = 60; // A longer wait is a reason for a warning.
-const RECENT_STEPS = 60; // Of ten seconds.
+const LONG_SECONDS = 60; // Warn if a task waits longer than this.
+const RECENT_STEPS = 60; // Each step of the history is ten seconds.
 const RECENT_SECONDS = 600;
-const BEHIND_MAX = 1_000; // Entries that an up-to-date node may lack under load.
-const FAILED_MIN = 3; // If fewer tasks fail, the cause may be their data.
+const BEHIND_MAX = 1_000; // A node still counts as up to date if it lacks this many entries.
+const FAILED_MIN = 3; // With fewer failures, the cause may be the tasks' data and not the code.
 const SLOW_SECONDS = 0.1; // A good disk syncs in a few milliseconds.
 export const FILLING = 0.8;
-const FULL = 0.98; // A large task may be refused earlier.
+const FULL = 0.98; // Less than 1, because large tasks are refused before the memory is all used.
 
 const [good, warn, bad] = ["good", "warn", "bad"].map((colour) => (text, more = {}) => ({
 	colour,
@@ -194,7 +194,10 @@ export function ofWorkers(workers) {
 	return good(`${text}.`, { path });
 }
 
-/** Whether a task lost at least two workers, and the last of them ran only this task. */
+/**
+ * Whether at least two workers were lost while they ran this task. The last of these workers must
+ * have run no other task.
+ */
 export const hasLostWorkers = ({ error, deliveries, status }) =>
 	/^the worker was lost .*while it ran only this task/.test(error) &&
 	deliveries - (status === "processing") > 1;
@@ -203,8 +206,9 @@ export const hasLostWorkers = ({ error, deliveries, status }) =>
 export const isRecent = ({ started_at: started }) => since(started) <= RECENT_SECONDS;
 
 /**
- * `latest` is the task that failed last, also if it will be tried again. `killer` may have killed
- * its workers. `samples` has the `latest` failure and some `tasks` of each failing type.
+ * The verdict on the handlers' code. `latest` is the task with the newest failed attempt. `killer`
+ * is a task that may have crashed its workers. For each failing type, `samples` has the `latest`
+ * failure and some `tasks`.
  */
 export function ofCode({ dead, latest, samples, killer }, { steps }) {
 	if (killer) return ofKiller(killer);
@@ -237,7 +241,7 @@ function ofKiller({ id, type, status, deliveries }) {
 
 const reason = ({ error }) => brief(error || "no reason given", 90);
 
-/** The verdict on a type if it fails every time. */
+/** The verdict on a task type that fails every time, or null for other types. */
 function ofType({ latest, tasks }) {
 	const { type, status } = latest;
 	const failed = tasks.filter((task) => task.error);

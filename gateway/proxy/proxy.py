@@ -1,8 +1,8 @@
 """The proxy: a gateway without a replica, which forwards requests to the nodes.
 
-It has no state. If a node fails that may have received a request, the request is sent to another
-node only if repeating it is safe (`schema/retry_safety.py`). Otherwise the response says that the
-outcome is unknown.
+The proxy has no state. A node may fail after it has received a request. The request is then sent to
+another node only if repeating it is safe (`schema/retry_safety.py`). Otherwise the response says
+that the outcome is unknown.
 
 `tunnel.py` forwards the messages of WebSockets.
 """
@@ -52,7 +52,7 @@ _READS = frozenset({"GET", "HEAD"})
 
 @dataclass(slots=True)
 class _Request:
-    """The request as every node gets it, and whether a node may have executed it."""
+    """A request to forward, and whether a node may already have executed it."""
 
     method: str
     target: str

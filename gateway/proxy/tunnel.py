@@ -151,7 +151,7 @@ async def _pass_on(
 
 
 class _Notice:
-    """Tells the client regularly that a large message for it is arriving from the node.
+    """Tells the client regularly that the proxy is still receiving a large message from the node.
 
     The proxy forwards a message only when it is complete. Without these notices, the client would
     give up because it receives nothing.

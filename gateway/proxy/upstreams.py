@@ -124,7 +124,7 @@ class Upstreams:
         return self._trust.tls
 
     def in_turn(self) -> Iterator[Upstream]:
-        """Each node that is up, once."""
+        """The nodes that are up, in the order in which to try them."""
         return (upstream for upstream in self._all if upstream.is_up)
 
     def prefer(self, upstream: Upstream) -> None:

@@ -133,8 +133,8 @@ def run() -> int:
 
 def _prepare_output() -> None:
     if sys.stdout is None:
-        # The caller has closed standard output. Writing must fail: otherwise the output could go to
-        # a file that is opened later and gets the same descriptor.
+        # Standard output is closed. Fill its descriptor with a read-only file, so that writes fail.
+        # Otherwise another file could get this descriptor later, and receive the output.
         sys.stdout = os.fdopen(os.open(os.devnull, os.O_RDONLY), "w")
     if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
         sys.stdout.reconfigure(errors="backslashreplace")  # Standard error does this by default.

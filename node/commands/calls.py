@@ -24,7 +24,7 @@ def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[in
 
 
 class ListGroup(click.Group):
-    """Commands about one kind of records. `list`, or no command, lists the records."""
+    """A group of commands for one kind of record. The default command is `list`."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         kwargs["invoke_without_command"] = True

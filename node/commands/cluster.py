@@ -63,7 +63,7 @@ def remove(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
         try:
             await client.call("remove_member", {"id": node_id})
         except RequestRefused as error:
-            # If the node was a member and is unknown now, an earlier attempt removed it, and the
+            # The node was a member and is now unknown. So an earlier attempt removed it, but the
             # response was lost.
             if error.code != "member_unknown" or not was_member:
                 raise
@@ -76,7 +76,7 @@ def remove(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
 @click.argument("node_id", metavar="[ID]", required=False)
 @client_options
 def lead(*, node_id: str | None, url: str, patience: float, wants_json: bool) -> int:
-    """Make the node with this ID the leader; without an ID, the follower with the newest log."""
+    """Make the node with this ID the leader. By default, choose the most up-to-date follower."""
 
     async def work(client: Client) -> int:
         before = (await client.cluster())["leader"]

@@ -72,7 +72,7 @@ def show(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 @click.argument("name")
 @client_options
 def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
-    """Delete the limit NAME. Tasks that name it run without it."""
+    """Delete the limit NAME. Tasks that use this name are no longer limited by it."""
 
     async def work(client: Client) -> int:
         await client.delete_limit(name)

@@ -13,8 +13,8 @@ from typing import Any
 
 import click
 
-# All control characters except line breaks and tabs. A terminal would obey them, even if they come
-# from a task's data.
+# All control characters except line breaks and tabs. They are escaped, so that a task's data cannot
+# control the terminal.
 _CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 

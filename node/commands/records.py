@@ -1,7 +1,7 @@
 """Read the records of a file: JSON objects one per line, a JSON array, or CSV with a header.
 
-The file can have any form in which editors, spreadsheets and shells usually save it, for example
-UTF-16 or semicolons between columns. The caller decides what the records mean.
+The usual variants from editors, spreadsheets and shells are accepted, such as UTF-16, or semicolons
+between columns. The caller decides what the records mean.
 """
 
 from __future__ import annotations
@@ -159,7 +159,7 @@ def _text(number: int, line: bytes) -> str:
 
 
 def _separator(header: str, number: int) -> str:
-    """Return the only separator that the header contains outside quotes, or a comma."""
+    """Return the separator that the header uses outside quotes. The default is a comma."""
     found = [separator for separator in SEPARATORS if separator in _QUOTED.sub("", header)]
     if len(found) > 1:
         raise Unreadable(

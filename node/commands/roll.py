@@ -56,7 +56,7 @@ class Node(NamedTuple):
     type=Number(1, SECONDS_MAX),
     default=600.0,
     show_default=True,
-    help="Seconds that each node may take until it is up to date again.",
+    help="Seconds that each node may take to restart and catch up.",
 )
 @click.option("--dry-run", is_flag=True, help="Only print the commands, in their order.")
 @client_options
@@ -152,14 +152,14 @@ class Rolling:
             )
             self._say(f"{node.id} has handed over its leadership", node, "handed_over")
         command, began = self._command(node), clock.time()
-        self._say(f"{node.id} is restarted by: {command}", node, "restarting", command)
+        self._say(f"restarting {node.id} with: {command}", node, "restarting", command)
         await _execute(command, timeout_seconds=self._timeout_seconds)
 
         def not_restarted(nodes: Sequence[Node]) -> str | None:
             view = next(each.view for each in nodes if each.id == node.id)
             # Nodes of version 0.1 do not say how long they have been running.
             is_old = view is not None and view.get("uptime_seconds", 0) > clock.time() - began
-            return f"{node.id} still runs, so the command does not restart it" if is_old else None
+            return f"{node.id} was not restarted by the --restart command" if is_old else None
 
         left = max(1, round(began + self._timeout_seconds - clock.time()))
         await self._wait(f"{node.id} to be up to date", not_restarted, seconds=left)
@@ -258,7 +258,7 @@ def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:
 
 
 def _problem(nodes: Sequence[Node], committed: int) -> str | None:
-    """Why the next node must not be restarted now; None if it may be."""
+    """Return the reason why the next node cannot be restarted yet, or None."""
     for node in nodes:
         if node.view is None:
             return f"{node.id}: {node.error}"

@@ -215,7 +215,7 @@ def _places(batch: Batch) -> str:
 
 
 def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
-    """Yield the server's error messages, with places in the file instead of in the batch."""
+    """Yield the server's error messages. Positions in the batch become positions in the file."""
     for mistake in error.errors:
         index, _, field = mistake["field"].removeprefix("tasks[").partition("]")
         place = batch.places[int(index)] if index.isdecimal() else batch.places[0]

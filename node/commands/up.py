@@ -104,8 +104,8 @@ def up(
         workers=workers,
         http_port=port,
         modules=modules,
-        # If a task is being delivered through the node that the demo kills, it returns to its queue
-        # after one or two heartbeats. A short lease, with its short heartbeat interval, saves time.
+        # The demo may kill a node while it delivers a task. That task returns to its queue after
+        # one or two heartbeats. A short lease makes heartbeats more frequent, and so saves time.
         lease_seconds=lease_seconds or (3.0 if wants_demo else 15.0),
         memory_bytes_max=memory_bytes_max,
         wants_demo=wants_demo,

@@ -18,7 +18,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 FINAL = frozenset({"completed", "failed", "cancelled", "expired"})
 FIRST_SECONDS = 2.0  # After this time, the command says what the task waits for.
-NEXT_SECONDS = 10.0  # Then, at this interval, it checks whether the reason has changed.
+NEXT_SECONDS = 10.0  # How often the command checks whether the reason for waiting has changed.
 LATE_SECONDS = 1.0  # How much later than requested a node may answer.
 
 

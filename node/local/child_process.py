@@ -24,7 +24,7 @@ PARENT_VARIABLE = "QUORATE_PARENT"  # The parent's process id. Set by `Child.sta
 ANNOUNCE_VARIABLE = "QUORATE_ANNOUNCE"  # The pipe's file descriptor. Set by `Child.start` only.
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 
-_announce_to: int | None = None  # The pipe's file descriptor, None without a parent that listens.
+_announce_to: int | None = None  # The pipe's file descriptor, or None if no parent listens.
 
 
 def hold_on_to_parent() -> None:

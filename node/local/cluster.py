@@ -112,11 +112,11 @@ class LocalCluster:
             until=reservations,
         )
         self.children: dict[str, Child] = {}  # Running and ended processes, the latest per name.
-        self.given_up: dict[str, str] = {}  # Nodes that `start` left out -> the reason.
+        self.given_up: dict[str, str] = {}  # For each node that `start` left out, the reason.
         # Addresses of proxies between nodes: `detours["node1", "node2"]` is where node1 connects to
         # reach node2. Set them before `start`.
         self.detours: dict[tuple[str, str], str] = {}
-        # Process name -> program, for processes that run another version of Quorate, for example.
+        # Overrides the program of a process, by name, for example to run another Quorate version.
         self.programs: dict[str, tuple[str, ...]] = {}
         self._ended_on_purpose: set[str] = set()
         self._last_lines: dict[str, str] = {}

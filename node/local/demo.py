@@ -126,7 +126,7 @@ Try these commands; every node accepts them:
   curl {url}/tasks/{{TASK_ID}}
   curl {url}/workers
 
-In other terminals, `quorate` finds the nodes, even if one is down, after:
+To use `quorate` in another terminal, tell it the addresses of all nodes:
 
   export QUORATE_URL={",".join(urls)}
 """

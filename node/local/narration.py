@@ -49,7 +49,7 @@ class Narrator(Protocol):
 
 @contextlib.contextmanager
 def _told_or_not() -> Iterator[None]:
-    """Ignore output errors such as a full disk. But raise a closed pipe: it ends the cluster."""
+    """Ignore output errors such as a full disk. Only a closed pipe raises and stops the cluster."""
     try:
         yield
     except BrokenPipeError:

@@ -1,6 +1,6 @@
 """`quorate up`: run a local cluster and report what happens, until Ctrl-C.
 
-It reports a process that dies, and starts it again only when asked to, with SIGUSR1.
+If a process dies, the command reports this. It restarts dead processes only on SIGUSR1.
 """
 
 from __future__ import annotations
@@ -242,8 +242,9 @@ def _nodes_in(data: Path) -> int | None:
     """Return the number of nodes that the directory was created for, or None if it is new."""
     with contextlib.suppress(FileNotFoundError, ValueError, KeyError, TypeError):
         return int(json.loads((data / _FORM).read_text())["nodes"])
-    # The file is damaged, or missing because an older version made the directory. Use the names of
-    # the nodes' directories. A restored backup that no node has used yet fits any number of nodes.
+    # The file is damaged, or missing because an older version made the directory. So count the
+    # nodes' directories instead. Skip a newly restored backup, because it can start a cluster of
+    # any size.
     used = (entry for entry in data.iterdir() if entry.is_dir() and not is_unclaimed(entry))
     names = {entry.name for entry in used}
     numbers = (name.removeprefix("node") for name in names if name.startswith("node"))

@@ -30,7 +30,7 @@ from quorate.gateway.wire.ids import new_id
 QUEUE = "queuesync"
 LOOK_SECONDS = 1.0  # Without events, this is how often a peer checks if it still leads.
 PAUSE_SECONDS = 0.1  # The pause after a failure.
-DELIVERIES_MAX = 10  # A request with more deliveries probably crashes every coordinator.
+DELIVERIES_MAX = 10  # A request that is delivered more often probably crashes the coordinators.
 
 _log = logging.getLogger(__name__)
 
@@ -76,7 +76,7 @@ class Leading:
                 await self._hand_out_all(worker_id, bell)
             finally:
                 keeping.cancel()
-                # The next leader would end the session too, but later.
+                # End the session now, so that the queue need not wait for the next leader to do it.
                 with contextlib.suppress(QuorateError):
                     await self._replica.propose(Leave(worker_id), timeout_seconds=LOOK_SECONDS)
 

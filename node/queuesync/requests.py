@@ -128,7 +128,7 @@ class MemoryQueue:
 
 
 class _Asked(NamedTuple):
-    """A request's data, and the future that its client and repeated requests wait for."""
+    """A request's data, and the future for its answer. Repeated requests share this future."""
 
     data: bytes
     answer: Future[Answer]

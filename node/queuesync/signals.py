@@ -1,7 +1,8 @@
 """Signal handlers that stop running coordinators on Ctrl-C and SIGTERM.
 
-When the main thread ends, Python waits for the coordinators' threads, which a signal would not
-stop. Handlers that the program has installed itself are not replaced.
+When the main thread ends, Python waits for the coordinators' threads. Without these handlers, a
+signal would not stop those threads. Handlers that the program has installed itself are not
+replaced.
 """
 
 from __future__ import annotations

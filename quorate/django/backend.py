@@ -68,7 +68,7 @@ class QuorateBackend(BaseTaskBackend):
     def enqueue(
         self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
     ) -> TaskResult[Any]:
-        """Submit the task now, also inside a transaction. Returns when a majority has stored it.
+        """Submit the task now, even in a transaction. Returns when a majority has stored it.
 
         Raises:
             TypeError, ValueError: the arguments do not match the function, or are not JSON.

@@ -47,7 +47,7 @@ def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
         for name, value in list(getattr(module, "__dict__", {}).items()):
             if not issubclass(type(value), Task):  # `isinstance` would evaluate lazy objects.
                 continue
-            # Prefer the original task to its copies with other options, which `using` returns.
+            # Prefer the original task to the copies that `using` makes.
             is_original = value.module_path == f"{module.__name__}.{name}"
             if is_original or value.module_path not in found:
                 found[value.module_path] = value
@@ -112,7 +112,7 @@ async def _run_async(task: Task[..., Any], backend: QuorateBackend, context: Con
 
 
 def _begin(task: Task[..., Any], backend: QuorateBackend, context: Context) -> TaskResult[Any]:
-    """Read all that a `TaskResult` has: times, workers, and the errors of earlier attempts."""
+    """Read the data for a `TaskResult`: times, workers, and the errors of earlier attempts."""
     try:
         result = backend.read(context.task_id, task)
     except QuorateError as error:  # This does not count as an attempt.

@@ -39,7 +39,7 @@ def count_runs(stored: Stored) -> int:
 
 
 def only_run(stored: Stored) -> Runs | None:
-    """Return the runs of a task with at most one attempt. Otherwise None: use `runs_from`."""
+    """Return the runs of a task with at most one attempt, or None if `runs_from` is needed."""
     count = count_runs(stored)
     worker_id = stored["worker_id"]
     if count > 1 or (count == 1 and worker_id is None):
@@ -60,7 +60,7 @@ def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
 
 
 def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[..., Any]:
-    """Return *task* with the options that the submission *stored* had."""
+    """Return *task* with the options of the stored task."""
     return task.using(
         priority=int(stored["meta"].get(PRIORITY_ENTRY, 0)),
         queue_name=stored["queue"],
@@ -106,7 +106,7 @@ def as_date(written: str | None) -> datetime | None:
 
 
 def _errors(stored: Stored) -> list[TaskError]:
-    """The exceptions of failed attempts. If the last failure was no exception, add its reason."""
+    """The exceptions of failed attempts, plus the final error if it was not an exception."""
     raised = stored["exceptions"]
     errors = [
         TaskError(exception_class_path=_path(each["type"]), traceback=each["traceback"] or "")

@@ -1,4 +1,4 @@
-"""A Django task with the options that only Quorate has, and how all options are sent."""
+"""A Django task with Quorate's additional options, and its conversion to a submission."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     meta: Mapping[str, str] | None = field(default=None, hash=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
-        """Return a copy with other options, also those that only Quorate has."""
+        """Return a copy with other options. Quorate's additional options are accepted too."""
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
         changes = {"run_after": run_after, **options}
@@ -51,7 +51,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
 
 
 def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptions:
-    """Return the options of *task* by Quorate's names. *defaults* are those of the backend."""
+    """Return the options of *task* under Quorate's names. *defaults* come from the backend."""
     own = {name: getattr(task, name, None) for name in OPTIONS}  # Other backends' tasks lack them.
     options = {
         **{name: value for name, value in defaults.items() if name in OPTIONS},
@@ -63,7 +63,7 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
 
 
 def mistakes_in(options: Mapping[str, Any]) -> list[str]:
-    """Return what is wrong with these options, by Quorate's names, before they are sent."""
+    """Return a message for each invalid option. The options must have Quorate's names."""
     try:
         OPTIONS_OF_TYPE.read(requested(options)).end()
     except Invalid as error:
@@ -89,8 +89,8 @@ def submission_of(
 def as_quorate_priority(priority: int) -> int:
     """Convert one of Django's 201 priorities to one of Quorate's ten, in the same order.
 
-    Neighbours may become equal, but a positive priority always comes before the default of 0, and a
-    negative one after it.
+    Neighbouring priorities may become equal, but a positive priority always comes before the
+    default of 0, and a negative one after it.
     """
     if priority > 0:
         return PRIORITY_NORMAL + 1 + (int(priority) - 1) // 20

@@ -29,7 +29,7 @@ nodes:
   storage: 10Gi
   # A class with fast local or network disks; empty for the default of the Kubernetes cluster.
   storageClass: ""
-  # Allow several nodes on one host. Only for trials: if this host fails, the cluster fails.
+  # Allow several nodes on one host. Use this only for tests: if the host fails, the cluster fails.
   shareHosts: false
   # With ScheduleAnyway, nodes share a zone if the other zones have no room. DoNotSchedule forbids
   # this, and needs hosts with the label topology.kubernetes.io/zone.
@@ -39,7 +39,8 @@ nodes:
 
 workers:
   replicas: 2
-  # An image with Quorate and your handlers; empty for `image`, which has only the built-in types.
+  # An image with Quorate and your handlers. If this is empty, workers use the image of the nodes,
+  # which has only the built-in task types.
   image: ""
   # QUORATE_MODULES names your modules. All settings are in docs/configuration.md.
   env:

@@ -1,4 +1,4 @@
-// Reports of fault-injection tests. Each opens in a tab of its own, apart from this page.
+// Reports of fault-injection tests. Each report opens in a separate tab.
 
 import { get, part } from "../api.js";
 import { h } from "../dom.js";

@@ -18,12 +18,13 @@ export const cluster = {
 	title: () => "Cluster",
 	events: () => ({ kind: KINDS }),
 	every: () => EVERY_MS,
-	// A slow answer is no sign of load: the node may be waiting for a node that does not answer.
+	// Do not pause longer after a slow answer. The node may only have waited for a node that is
+	// down.
 	pauseMax: EVERY_MS,
 
 	async load(_route, before) {
 		const listed = await readNodes();
-		const hashes = before?.hashes ?? new Map(); // Log index -> the state's hash there, by node.
+		const hashes = before?.hashes ?? new Map(); // For each log index, each node's state hash.
 		for (const { id, cluster: view } of listed) {
 			if (view)
 				hashes.set(view.applied_index, {

@@ -32,7 +32,7 @@ const COLUMNS = {
 export const failures = {
 	title: () => "Failures",
 	events: () => ({ kind: "failed,ready,removed" }),
-	pauseMax: 60_000, // The node examines all failed tasks for an answer.
+	pauseMax: 60_000, // Each request makes the node examine all failed tasks.
 	load: ({ query }) =>
 		read("tasks/failures", { queue: query.queue, type: query.type, limit: GROUPS }),
 
@@ -75,7 +75,7 @@ export const failures = {
 };
 
 function cells({ type, error, count, steps, first_at: first, last_at: last }, filter) {
-	// Addresses omit empty filters, so a blank stands for "no error".
+	// Empty filters are left out of URLs, so a single space stands for "no error".
 	const same = { ...filter, status: "failed", type, error: error || " " };
 	const name = `${type}: ${brief(error, 60)}`;
 	return [

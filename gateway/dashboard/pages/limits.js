@@ -73,13 +73,13 @@ export const rated = ({ count, seconds, burst }) =>
 
 const written = (rate) => (rate ? `${rate.count}/${rate.seconds}` : "");
 
-/** The fields of a dialog that changes what may run. */
+/** The dialog fields for the concurrency and the rate. */
 export const asked = (concurrency, rate) => [
 	["concurrency", AT_ONCE, "5", false, concurrency],
 	["rate", STARTS, "10/60", false, written(rate)],
 ];
 
-/** What the user has entered into these fields, for the node. */
+/** Convert the values of the dialog fields to the body of a request. */
 export function entered({ concurrency, rate }, before) {
 	const [count, seconds] = rate.split("/").map(Number);
 	return {

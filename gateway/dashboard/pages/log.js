@@ -148,7 +148,7 @@ async function older(before) {
 	return page;
 }
 
-/** The page with the entries added since. If there are many, the old ones are dropped. */
+/** Add the new entries to the page. If there are too many entries, drop the oldest. */
 async function newer({ entries, last }) {
 	const page = await get("cluster/log", { from: last + 1, limit: ENTRIES, events: true });
 	if (page.last > (page.entries.at(-1)?.index ?? last)) return older();
@@ -188,7 +188,7 @@ function row(group, { chosen, names, types }) {
 	const all = group.flatMap((each) => each.commands);
 	const leads = entry.events?.some(({ kind }) => kind === "leader_changed");
 	return {
-		key: oldest, // New heartbeats join their row.
+		key: oldest, // The key stays the same when new heartbeats are added to the row.
 		class: index === chosen ? "chosen" : leads ? "leads" : "",
 		cells: [
 			rowLink(["log", index], [group.length > 1 && `${number(oldest)}–`, number(index)]),
@@ -207,7 +207,7 @@ function row(group, { chosen, names, types }) {
 
 const worker = (id, names) => link(["workers", id], brief(names.get(id) ?? shortId(id)));
 
-/** What commands without events did, one sentence for each kind of command. */
+/** Describe the commands that caused no events, with one sentence for each kind of command. */
 function unchanged({ events }, commands, names) {
 	return [...Map.groupBy(commands, ({ op }) => op)].map(([op, group]) => {
 		const [{ members, offset_ms: offset, types, version, count }] = group;
@@ -259,7 +259,7 @@ function changes({ events, term }, names, types) {
 			schedule: schedule && link(["schedules", schedule], schedule),
 			node,
 			term,
-			error, // The name of a limit.
+			error, // In events about a limit, this field has the limit's name.
 		};
 		const links = group.slice(0, IDS + 1).map((event) => taskLink(event.task_id, types));
 		return h(

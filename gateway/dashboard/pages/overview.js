@@ -21,7 +21,7 @@ import {
 } from "../verdicts.js";
 import { readHistory } from "./queues.js";
 
-const WAIT_SECONDS = 1; // If tasks wait for a shorter time, the page does not ask for the reason.
+const WAIT_SECONDS = 1; // The page asks why tasks wait only if they have waited longer than this.
 const STUCK = 3; // How many queues are examined.
 const SAMPLE = 20; // How many tasks each request reads.
 const TYPES = 3; // How many failing types are examined.
@@ -43,7 +43,7 @@ export const overview = {
 			read("queues"),
 			read("workers"),
 		]);
-		// `queues` is only the first page. Queues on other pages may have such tasks.
+		// `queues` is only the first page. If there are more pages, read the tasks in any case.
 		const readIfAny = (state, ...request) =>
 			next || queues.some((queue) => queue.depth[state])
 				? read(...request)
@@ -104,8 +104,8 @@ export const overview = {
 const byEnd = (one, other) => (one.started_at < other.started_at ? 1 : -1);
 
 /**
- * The tasks that wait longest, beginning with queues that have no worker. If a worker was lost,
- * running tasks are included.
+ * Read the tasks that have waited longest, first from queues that have no worker. If a worker was
+ * lost, also read running tasks.
  */
 async function readActive(queues, workers) {
 	const stuck = queues
@@ -125,7 +125,7 @@ async function readActive(queues, workers) {
 	return (await Promise.all(pages)).flatMap((page) => page.tasks);
 }
 
-/** For each failing type, its newest tasks, up to the newest one that has failed. */
+/** For each failing type, read its newest failed task and the tasks submitted just before it. */
 function readSamples(failing) {
 	const types = [...new Set(failing.map((task) => task.type))].slice(0, TYPES);
 	return Promise.all(
@@ -145,7 +145,7 @@ const spanOf = ({ steps }) =>
 function charts({ steps, marks, until, step_seconds: step }) {
 	const common = { marks, until, step, span: Number(spanOf({ steps })) };
 	const rate = (values) => values.map((count) => (count === null ? null : count / step));
-	// Every failed attempt, also of tasks that were tried again.
+	// Count all failed attempts, including those that were retried.
 	const failures = steps.failed.map((count, at) =>
 		count === null ? null : count + steps.retrying[at],
 	);

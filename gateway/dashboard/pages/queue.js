@@ -76,7 +76,7 @@ export const queue = {
 	},
 };
 
-/** What limits the queue, each as a fact. */
+/** The queue's limits, each with a label. */
 function limited(settings) {
 	const facts = {
 		"Running at most": settings.max_concurrency,

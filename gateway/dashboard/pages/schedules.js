@@ -22,7 +22,7 @@ import { go } from "../route.js";
 
 const ROWS = 100;
 const AT_ONCE = 50; // How many schedules are changed at the same time.
-// The note marks the schedules that "Resume all" resumes.
+// "Pause all" sets this note, and "Resume all" resumes only the schedules that have it.
 const TOGETHER = "paused with all others";
 const COLUMNS = {
 	Schedule: "grow",
@@ -141,7 +141,7 @@ const pauseAll = () =>
 const resumeAll = () =>
 	changeAll("Resume", isTogether, "Schedules that were paused individually stay paused.");
 
-/** Change all schedules that `isMeant` selects, if the user agrees to their number. */
+/** Show how many schedules `isMeant` selects. If the user confirms, change them. */
 async function changeAll(verb, isMeant, detail, body) {
 	const changeOne = (name) => change("POST", path(name, verb.toLowerCase()), body);
 	try {

@@ -109,7 +109,7 @@ export const task = {
 	},
 };
 
-/** The workers with these ids; null for those that have left. `known` is what was read before. */
+/** Read the workers with these ids. A worker that has left is null. `known` has earlier results. */
 async function named(ids, known = new Map()) {
 	if (ids.every((id) => known.has(id))) return known;
 	const { workers } = await read("workers");
@@ -139,7 +139,7 @@ function exception({ attempt, type, traceback, attributes }, options = {}) {
 	);
 }
 
-/** The nodes that the submission went through. The page is shown before they are known. */
+/** Ask which nodes handled the submission. The page does not wait for the answer. */
 function askPath(id) {
 	const path = {};
 	get(`tasks/${id}/path`)
@@ -149,7 +149,10 @@ function askPath(id) {
 	return path;
 }
 
-/** The share that is done, if `told` has one: `0.4`, `{percent: 40}`, `{done: 2, total: 5}`. */
+/**
+ * Read the finished fraction from a progress report, if possible. Examples of reports are `0.4`,
+ * `{percent: 40}` and `{done: 2, total: 5}`.
+ */
 function shareOf(told) {
 	const { percent, done, total } = told ?? {};
 	const share =

@@ -25,7 +25,7 @@ import { given, go, to } from "../route.js";
 const ROWS = 50;
 // After this time, the page shows what was found, and a link that continues the search.
 const SEARCH_MS = 3_000;
-const SEARCH_EVERY_MS = 60_000; // A search for a text examines all tasks, which is work for a node.
+const SEARCH_EVERY_MS = 60_000; // A text search is expensive, because it examines all tasks.
 const COLUMNS = {
 	Status: "",
 	Type: "type",
@@ -83,7 +83,7 @@ const isSearch = (query) =>
 
 const filters = ({ cursor, ...query }) => query;
 
-/** The actions on all tasks that match, also on those of other pages. */
+/** The actions on all matching tasks, including the tasks on other pages. */
 function all(query) {
 	const { status: state } = query;
 	const isOver = ["completed", "failed", "cancelled", "expired"].includes(state);

@@ -8,7 +8,7 @@ import { command, empty, link, p, rowButton, rowLink, status, table } from "../p
 import { to } from "../route.js";
 import { sum } from "../verdicts.js";
 
-const LARGE_MAX = 6; // More workers than this are shown in less detail.
+const LARGE_MAX = 6; // If there are more workers, they are shown in less detail.
 const BLOCKS_MAX = 64;
 const BLOCKS_LARGE = 16;
 const UNSTATED = "no version";

@@ -34,10 +34,10 @@ def token() -> None:
     " default: all queues.",
 )
 def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
-    """Print a new token, and the lines that make it valid.
+    """Print a new token, and the lines to add to the nodes' tokens file.
 
-    The token is printed only now: give it to the program that needs it, as QUORATE_TOKEN. NAME says
-    whose token it is, and is shown with the tasks that are submitted with the token.
+    The token is printed only once. Give it to the program that needs it, as QUORATE_TOKEN. NAME
+    identifies the token's owner, and is shown with the owner's tasks.
 
     The lines go to standard output, so that they can be added to a file: quorate token new app
     --role submit >> tokens.toml
