@@ -1,29 +1,27 @@
 """`GET /connect`: WebSocket connections of clients and workers, each with many concurrent calls.
 
-A call runs the handler of the HTTP route with the same name. The call's frame has all parameters in
-one map; the route determines which of them belong to the path, the query and the body. Replies are
-sent in batches. A peer that breaks the protocol or does not read its replies is disconnected.
+A call runs the handler of the HTTP route with the same name. Replies are sent in batches. A peer
+that breaks the protocol or does not read its replies is disconnected.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import re
-from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Mapping
+from typing import Any
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from quorate.gateway.access.callers import current_caller
-from quorate.gateway.access.roles import Role, Roles
-from quorate.gateway.api.route import Route
+from quorate.gateway.access.roles import Role
 from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.schema import bulk, problems, requests
-from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
-from quorate.gateway.server.calls import Body, Call, Handler, Reply, answer
+from quorate.gateway.server.calls import Call, Reply, answer
+from quorate.gateway.server.frame_calls import FrameCall, Operation
 from quorate.gateway.server.http import CONTENT_BYTES_MAX
 from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, receive
 from quorate.gateway.server.measurements import OTHER
@@ -33,7 +31,6 @@ from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.frames import (
     FRAME_BYTES_MAX,
-    HEADERS,
     MESSAGE_BYTES_MAX,
     PROTOCOL,
     PROTOCOLS,
@@ -41,107 +38,28 @@ from quorate.gateway.wire.frames import (
     Cancelled,
     Misframed,
     Told,
-    Unreadable,
 )
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, written
 from quorate.gateway.wire.send_buffer import Outbox
 
 _WORKERS = (Role.WORK,)
-_WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
-
-
-class Asked(NamedTuple):
-    """A call's parameters, separated as in the HTTP request of its route."""
-
-    path: Mapping[str, str]
-    query: Mapping[str, object]  # Every value is a string, as in a URL.
-    body: Mapping[str, object]
-    headers: Mapping[str, str]
-
-
-class Operation(NamedTuple):
-    """What a frame needs to call a route's handler."""
-
-    handler: Handler
-    path_names: tuple[str, ...]
-    has_body: bool
-    roles: Roles
-
-    @classmethod
-    def of(cls, route: Route) -> Operation:
-        """The operation of *route*."""
-        names = tuple(re.findall(r"{(\w+)}", route.path))
-        return cls(route.handler, names, route.method in _WITH_BODY, route.roles)
-
-    def asked(self, called: Called) -> Asked:
-        """Separate the call's parameters into path, query, body and headers.
-
-        Raises:
-            Problem: 422 naming each path or query parameter that is missing or has a wrong type.
-        """
-        left = called.members
-        extras, headers = called.extras, {}
-        if extras:
-            headers = {
-                name: text
-                for name, text in extras.items()
-                if name in HEADERS and isinstance(text, str)
-            }
-            extras = {name: item for name, item in extras.items() if name not in HEADERS}
-        errors: list[FieldError] = []
-        path = _texts({name: left.pop(name, None) for name in self.path_names}, errors)
-        query = extras if self.has_body else {**extras, **left}
-        texts = _texts({name: item for name, item in query.items() if item is not None}, errors)
-        if errors:
-            raise invalid(errors)
-        return Asked(path, texts, left if self.has_body else {}, headers)
-
-
-def operation_of(name: str) -> Operation:
-    """The operation called *name*.
-
-    Raises:
-        Problem: 404 if there is none.
-    """
-    operation = OPERATIONS.get(name)
-    if operation is None:
-        raise Problem("not_found", f"unknown call {name[:64]!r}")
-    return operation
-
-
-def _texts(members: Mapping[str, object], errors: list[FieldError]) -> dict[str, str]:
-    """Convert *members* to strings, as in a URL. Add an error for each missing or invalid one."""
-    texts: dict[str, str] = {}
-    for name, value in members.items():
-        if isinstance(value, str):
-            texts[name] = value
-        elif isinstance(value, bool):
-            texts[name] = "true" if value else "false"
-        elif isinstance(value, int):
-            texts[name] = str(value)
-        elif isinstance(value, float):
-            texts[name] = f"{value:.9f}"
-        else:
-            said = "is required" if value is None else "must be a string or a number"
-            errors.append(FieldError(name[:64], said))
-    return texts
-
-
-OPERATIONS: Mapping[str, Operation] = {route.name: Operation.of(route) for route in ROUTES}
-
-
-T = TypeVar("T")
+OPERATIONS: Mapping[str, Operation] = {
+    route.name: Operation.of(route.method, route.path, route.handler, route.roles)
+    for route in ROUTES
+}
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half of that time.
-CALLED = frozenset({"offer", *OPERATIONS})
 STALL_SECONDS = 30.0  # A peer that reads nothing for this long is disconnected.
+BUFFERED_BYTES_MIN = 16 << 10  # Every transport buffers this much before a sender has to wait.
 LEAVE_SECONDS = 8.0  # How long calls in flight may still take when the node stops.
 LINGER_SECONDS = 0.5  # After that, how long the peer has to close. New calls are refused.
 CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
 REVOKED = "the token was revoked or changed: connect again"
 STOPPING = "the node is stopping: use another node"
 
+_INDEX = "Quorate-Applied-Index"
+_MSGPACK = Format.MSGPACK
 _PEERS_DOING = (ConnectionError, TimeoutError)  # The peer disconnected or did not read.
 
 _TOO_MANY = Problem(
@@ -150,30 +68,6 @@ _TOO_MANY = Problem(
 _TOO_MANY_PACKED = frames.packed(_TOO_MANY.body())  # Packed once, because it is sent often.
 
 _log = logging.getLogger(__name__)
-
-
-class FrameCall(Call):
-    """A call that arrived as a frame."""
-
-    __slots__ = ("_asked", "_is_large")
-
-    def __init__(self, service: Service, asked: Asked, *, is_large: bool) -> None:
-        super().__init__(service, path=asked.path, headers=asked.headers)
-        self._asked = asked
-        self._is_large = is_large
-
-    @property
-    def query(self) -> Mapping[str, object]:
-        return self._asked.query
-
-    async def parse(
-        self, parse: Callable[[Body], T], *, empty: object | None = None, many: str | None = None
-    ) -> T:
-        del many  # Batches have the same size limit as other frames.
-        body = Body(self._asked.body or empty or {}, Format.MSGPACK)
-        if self._is_large:
-            return await aside(parse, body)
-        return parse(body)
 
 
 async def connect(request: web.Request, service: Service) -> web.WebSocketResponse:
@@ -220,7 +114,8 @@ class ServedConnection:
         self._cancelled: set[asyncio.Task[None]] = set()  # Cancelled, but not ended yet.
         self._is_leaving = False
         self._ended = asyncio.Event()
-        self._offer = Operation(self._take_offer, ("id",), has_body=True, roles=_WORKERS)
+        offer = Operation(self._take_offer, ("id",), has_body=True, roles=_WORKERS)
+        self._operations = {**OPERATIONS, "offer": offer}
 
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
@@ -330,23 +225,21 @@ class ServedConnection:
 
     def _begin(self, called: Told, *, is_large: bool = False) -> None:
         number = called.number
-        if isinstance(called, Cancelled):
-            self._cancel(number)
-            return
-        if isinstance(called, Unreadable):
-            self._reply_problem(number, Problem("undecodable", called.reason))
-            return
-        if number in self._in_flight:
+        if not isinstance(called, Called):
+            if isinstance(called, Cancelled):
+                self._cancel(number)
+            else:
+                self._reply_problem(number, Problem("undecodable", called.reason))
+        elif number in self._in_flight:
             raise frames.number_in_use(number)
-        if self._is_leaving:
+        elif self._is_leaving:
             self._reply_problem(number, Problem("stopping", STOPPING))
-            return
-        if len(self._in_flight) >= CALLS_MAX:
+        elif len(self._in_flight) >= CALLS_MAX:
             self._service.measures.problem(_TOO_MANY.code)
             self._outbox.put(frames.packed_reply(number, _TOO_MANY.status, _TOO_MANY_PACKED, 0))
-            return
-        task = asyncio.create_task(self._answer(called, is_large=is_large))
-        self._in_flight[number] = task
+        else:
+            answering = self._answer(called, is_large=is_large)
+            self._in_flight[number] = asyncio.Task(answering, loop=self._loop, name="call")
 
     def _cancel(self, number: int) -> None:
         """Cancel a call, unless it has been answered already."""
@@ -357,36 +250,38 @@ class ServedConnection:
             task.add_done_callback(self._cancelled.discard)
 
     async def _answer(self, called: Called, *, is_large: bool) -> None:
-        started = self._loop.time()
+        """Run a call's handler, and send its reply or problem."""
+        service, outbox, number = self._service, self._outbox, called.number
+        task = self._in_flight[number]
+        started = service.now()
+        operation = self._operations.get(called.name)
         try:
-            self._outbox.put(await self._reply(called, is_large=is_large))
+            if operation is None:
+                self._reply_problem(number, _unknown(called.name))
+                return
+            call = FrameCall(service, operation, called, is_large)
+            if self._caller is not None:
+                self._caller.check_roles(operation.roles)
+            # This task has inherited the caller from the request that opened the connection.
+            reply = await answer(operation.handler, call)
+            if not outbox.is_writable:
+                await outbox.wait_writable()
+            value = await written(reply.value, _MSGPACK)
+            if len(value) > FRAME_BYTES_MAX:
+                self._reply_problem(number, _too_large(value))
+                return
+            index = int(reply.headers.get(_INDEX, 0))
+            outbox.put(frames.packed_reply(number, reply.status, value, index))
         except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
-            what = f"call {called.name[:64]!r}"
             with attached(called.extras):  # Adds the trace ids to the log line.
-                problem = problems.of_failure(error, what, _log)
-            self._reply_problem(called.number, problem)
+                problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
+            self._reply_problem(number, problem)
         finally:
-            if self._in_flight.get(called.number) is asyncio.current_task():
-                del self._in_flight[called.number]
-            name = called.name if called.name in CALLED else OTHER
-            self._service.measures.call(name, self._loop.time() - started)
-
-    async def _reply(self, called: Called, *, is_large: bool) -> bytes:
-        operation = self._offer if called.name == "offer" else operation_of(called.name)
-        call = FrameCall(self._service, operation.asked(called), is_large=is_large)
-        if self._caller is not None:
-            self._caller.check_roles(operation.roles)
-        # This task has inherited the caller from the request that opened the connection.
-        reply = await answer(operation.handler, call)
-        if not self._outbox.is_writable:
-            await self._outbox.wait_writable()
-        value = await written(reply.value, Format.MSGPACK)
-        if len(value) > FRAME_BYTES_MAX:
-            raise Problem(
-                "too_large",
-                f"the reply has {len(value):,} bytes, the limit is {FRAME_BYTES_MAX:,}",
-            )
-        return frames.packed_reply(called.number, reply.status, value, _index(reply.headers))
+            if self._in_flight.get(number) is task:  # The number of a cancelled call is free again.
+                del self._in_flight[number]
+            del task  # The traceback of a cancelled task would refer to the task itself.
+            name = OTHER if operation is None else called.name
+            service.measures.calls[name].add(service.now() - started)
 
     async def _take_offer(self, call: Call) -> Reply:
         """Push tasks to a worker over this connection from now on. HTTP has no such route."""
@@ -394,16 +289,21 @@ class ServedConnection:
         offering = await call.parse(lambda body: requests.offering(body.value))
         await self._service.check_worker(worker_id)
         index = await self._service.sessions.offer(worker_id, offering, self._outbox)
-        return Reply({"success": True}, headers={"Quorate-Applied-Index": str(index)})
+        return Reply({"success": True}, headers={_INDEX: str(index)})
 
     def _reply_problem(self, number: int, problem: Problem) -> None:
         self._service.measures.problem(problem.code)
         value = frames.packed(problem.body())
         self._outbox.put(
-            frames.packed_reply(number, problem.status, value, _index(problem.headers))
+            frames.packed_reply(number, problem.status, value, int(problem.headers.get(_INDEX, 0)))
         )
 
     async def _send(self, message: bytes) -> None:
+        transport = self._request.transport
+        unsent = len(message) + (0 if transport is None else transport.get_write_buffer_size())
+        if unsent < BUFFERED_BYTES_MIN and not self._request.protocol.writing_paused:
+            await self._socket.send_bytes(message)  # This does not wait, so it needs no timer.
+            return
         async with streams.unless_stalled(self._request, STALL_SECONDS):
             await self._socket.send_bytes(message)
 
@@ -412,5 +312,10 @@ class ServedConnection:
             self._request.transport.abort()
 
 
-def _index(headers: Mapping[str, str]) -> int:
-    return int(headers.get("Quorate-Applied-Index", 0))
+def _unknown(name: str) -> Problem:
+    return Problem("not_found", f"unknown call {name[:64]!r}")
+
+
+def _too_large(value: bytes) -> Problem:
+    detail = f"the reply has {len(value):,} bytes, the limit is {FRAME_BYTES_MAX:,}"
+    return Problem("too_large", detail)

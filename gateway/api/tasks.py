@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.queries import (
     TaskView,
     Timeline,
 )
-from quorate.gateway.schema import queries, requests, serializers
+from quorate.gateway.schema import queries, requests, serializers, submissions
 from quorate.gateway.schema.flow_control import has_flow_control
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
@@ -117,11 +117,11 @@ async def complete(call: Call) -> Reply:
         lambda body: requests.complete(body.value, task_id=task_id, written_in=body.written_in)
     )
     committed = await call.service.propose(command)
-    reply = _outcome_reply(committed)
+    members = _members(committed)
     if committed.reply.is_duplicate:
         task = await task_after(call, committed.index, task_id, committed.reply.status)
-        reply = reply._replace(value=_members(committed) | {"result": task.get("result")})
-    return reply
+        members["result"] = task.get("result")
+    return Reply(members, 200, write_headers(committed))
 
 
 async def fail(call: Call) -> Reply:
@@ -167,7 +167,7 @@ def _members(committed: Committed[Accepted]) -> dict[str, object]:
     members: dict[str, object] = {
         "success": True,
         "task_id": accepted.task_id,
-        "status": accepted.status.value,
+        "status": str(accepted.status),
     }
     if accepted.is_duplicate:
         members["duplicate"] = True
@@ -217,7 +217,9 @@ async def submit(call: Call) -> Reply:
     queries.nothing(call.query)
     headers, defaults, rules = call.headers, call.service.defaults, call.service.rules
     new = await call.parse(
-        lambda body: requests.new_task(body.value, headers, defaults, body.written_in, rules=rules)
+        lambda body: submissions.new_task(
+            body.value, headers, defaults, body.written_in, rules=rules
+        )
     )
     committed = await _submitted(call.service, (new,))
     submitted = committed.reply.tasks[0]
@@ -228,18 +230,19 @@ async def submitted_reply(
     call: Call, submitted: SubmittedTask, index: int, headers: dict[str, str]
 ) -> Reply:
     """The response to the submission of one task, which the log has at *index*."""
-    status = submitted.status or GONE
-    outcome = headers | {"Location": f"/tasks/{submitted.task_id}"}
+    task_id, status = submitted.task_id, submitted.status or GONE
+    headers = {**headers, "Location": f"/tasks/{task_id}"}
     answer: dict[str, object]
     if MINIMAL in call.headers.get("prefer", ""):
-        outcome["Preference-Applied"] = MINIMAL
-        answer = {"id": submitted.task_id, "status": str(status)}
+        headers["Preference-Applied"] = MINIMAL
+        answer = {"id": task_id, "status": str(status)}
     else:
-        answer = await task_after(call, index, submitted.task_id, status)
-    answer |= {"success": True, "task_id": submitted.task_id}
+        answer = await task_after(call, index, task_id, status)
+    answer["success"] = True
+    answer["task_id"] = task_id
     if submitted.is_duplicate:
-        answer["duplicate"] = True
-    return Reply(answer, 200 if submitted.is_duplicate else 201, outcome)
+        return Reply(answer | {"duplicate": True}, 200, headers)
+    return Reply(answer, 201, headers)
 
 
 @traced
@@ -248,7 +251,7 @@ async def submit_batch(call: Call) -> Reply:
     queries.nothing(call.query)
     headers, defaults, rules = call.headers, call.service.defaults, call.service.rules
     tasks = await call.parse(
-        lambda body: requests.new_tasks(
+        lambda body: submissions.new_tasks(
             body.value, headers, defaults, body.written_in, rules=rules
         ),
         many=TASKS.name,

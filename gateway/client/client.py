@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
-from quorate.gateway.client.calls import Pages, Queues, Work
+from quorate.gateway.client.calls import Pages, Queues
+from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller, Object
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.schedules import Schedules
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.tracing.active import active
 
@@ -22,7 +24,6 @@ if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
 
 _MINIMAL = {"prefer": MINIMAL}  # Request only the task's id, because a handle needs nothing else.
-_UNTRACED: AbstractContextManager[Mapping[str, str]] = nullcontext({})
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -100,8 +101,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         """
         submission = submission_of(task, *args, **kwargs)
         body = submission.body()
-        with self._traced([body]) as trace:
-            answer = await self._caller.call("submit", body, extras={**trace, **_MINIMAL})
+        answer = await self._send("submit", body, (body,), _MINIMAL)
         task_id, is_duplicate = answer.value["task_id"], "duplicate" in answer.value
         return Handle(
             self,
@@ -121,22 +121,32 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         tasks = [submission.body() for submission in submissions]
         if not tasks:
             return []
-        with self._traced(tasks) as trace:
-            answer = await self._caller.call("submit_batch", {"tasks": tasks}, extras=trace)
+        answer = await self._send("submit_batch", {"tasks": tasks}, tasks, {})
         return [
             Handle(self, task_id, known_index=answer.index, returns=submission.returns)
             for task_id, submission in zip(answer.value["task_ids"], submissions, strict=True)
         ]
 
-    def _traced(
-        self, tasks: Sequence[Mapping[str, Any]]
-    ) -> AbstractContextManager[Mapping[str, str]]:
-        """Record the submission of *tasks*, if traces are recorded. Returns the trace context."""
+    def _send(
+        self, name: str, body: Object, tasks: Sequence[Object], extras: Mapping[str, str]
+    ) -> Awaitable[Answer]:
+        """Make the call that submits *tasks*, with the caller's trace context if there is one."""
         trace = self._traceparent() if self._traceparent is not None else None
         if trace is not None:
-            return nullcontext({"traceparent": trace})
-        spans = active()
-        return _UNTRACED if spans is None else spans.submit(tasks)
+            extras = {"traceparent": trace, **extras}
+        elif (spans := active()) is not None:
+            return self._send_in_span(spans.submit(tasks), name, body, extras)
+        return self._caller.call(name, body, extras=extras)
+
+    async def _send_in_span(
+        self,
+        span: AbstractContextManager[Mapping[str, str]],
+        name: str,
+        body: Object,
+        extras: Mapping[str, str],
+    ) -> Answer:
+        with span as trace:
+            return await self._caller.call(name, body, extras={**trace, **extras})
 
     @overload
     def handle(self, task_id: str) -> Handle[Any]: ...

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import os
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Self
@@ -73,7 +74,6 @@ class Answer(NamedTuple):
     status: int
     value: Any
     index: int  # type: ignore[assignment]  # Log index of the state shown; use it as `min_index`.
-    transfer_seconds: float = 0.0  # How long data was arriving during an attempt that failed.
 
 
 class Connection:
@@ -89,16 +89,23 @@ class Connection:
         self.url = url
         self.closed = asyncio.Event()  # Set once no more calls can be made.
         self.close_reason = ""
+        # Nodes of the first version know neither `Prefer: wait` nor some members of calls.
+        self.is_first_version = socket.protocol == PROTOCOL
         self._session = session
         self._socket = socket
         self._on_pushed = on_pushed
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Answer]] = {}
+        # For each call with a timeout: its deadline, name and timeout, and the time of transfers
+        # that the deadline includes. One timer serves all calls.
+        self._deadlines: dict[int, tuple[float, str, float, float]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf
         self._packer = msgpack.Packer(default=simplified)
         self._outbox = Outbox()
-        self._transfers = Transfers()
-        socket.on_data = self._transfers.go_on
+        self.transfers = Transfers()
+        socket.on_data = self.transfers.go_on
         self._running = asyncio.create_task(
             self._run(), name=f"connection to {without_password(url)}"
         )
@@ -168,14 +175,16 @@ class Connection:
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
         number, response = self._begin(name, body, extras)
-        seconds = timeout_seconds + self._outbox.size / BYTES_PER_SECOND_MIN
-        before = self._transfers.seconds
-        timer = self._loop.call_later(seconds, self._expire, number, name, timeout_seconds, before)
+        deadline = self._loop.time() + timeout_seconds + self._outbox.size / BYTES_PER_SECOND_MIN
+        self._deadlines[number] = (deadline, name, timeout_seconds, self.transfers.seconds)
+        if deadline < self._timer_at:
+            self._set_timer(deadline)
         try:
             return await response
         finally:
-            timer.cancel()
-            self._cancel(number)
+            del self._deadlines[number]
+            if self._calls.pop(number, None) is not None and not self.closed.is_set():
+                self._outbox.put(frames.packed_cancel(number))
 
     def ask(
         self,
@@ -193,7 +202,7 @@ class Connection:
         """Send a call. Returns its number and the future of its response."""
         if self.closed.is_set():
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
-        if self._socket.protocol == PROTOCOL and body is not None:
+        if self.is_first_version and body is not None:
             body = without_later_members(name, body)
             extras = {name: text for name, text in (extras or {}).items() if name != "tracestate"}
         number = next(self._numbers)
@@ -206,16 +215,6 @@ class Connection:
         self._calls[number] = response
         self._outbox.put(frame)
         return number, response
-
-    @property
-    def keeps_preferences(self) -> bool:
-        """Whether the node knows `Prefer: wait`. Nodes of the first version do not."""
-        return self._socket.protocol != PROTOCOL
-
-    @property
-    def transfer_seconds(self) -> float:
-        """For how long data of large messages has been arriving, in either direction."""
-        return self._transfers.seconds
 
     @property
     def is_idle(self) -> bool:
@@ -254,7 +253,7 @@ class Connection:
             message = await socket.receive()
             if message.type is aiohttp.WSMsgType.PONG and message.data == ARRIVING:
                 continue  # A large message is still on its way: do not end its transfer.
-            self._transfers.end()
+            self.transfers.end()
             if message.type is aiohttp.WSMsgType.PONG:
                 continue
             if message.type is aiohttp.WSMsgType.PING:
@@ -263,43 +262,51 @@ class Connection:
             if message.type is not aiohttp.WSMsgType.BINARY:
                 return _close_reason(message, socket)
             try:
-                for received in frames.read_told(message.data):
-                    self._receive(received)
+                self._receive(message.data)
             except Misframed as error:
                 await socket.close(code=error.close_code, message=error.reason)
                 return f"the node sent an invalid message: {error}"
 
-    def _receive(self, received: Replied | Pushed) -> None:
-        if isinstance(received, Pushed):
-            self._on_pushed(received)
-            return
-        response = self._calls.pop(received.number, None)
-        if response is not None and not response.done():
-            response.set_result(Answer(received.status, received.value, received.index))
+    def _receive(self, message: bytes) -> None:
+        for received in frames.read_told(message):
+            if isinstance(received, Replied):
+                response = self._calls.pop(received.number, None)
+                if response is not None and not response.done():
+                    response.set_result(Answer(received.status, received.value, received.index))
+            else:
+                self._on_pushed(received)
 
-    def _cancel(self, number: int) -> None:
-        """Tell the node to cancel the call, unless its response has arrived."""
-        if self._calls.pop(number, None) is not None and not self.closed.is_set():
-            self._outbox.put(frames.packed_cancel(number))
+    def _set_timer(self, deadline: float) -> None:
+        """Run `_expire` at *deadline*, which may be infinite, instead of at the planned time."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_at = deadline
+        self._timer = self._loop.call_at(deadline, self._expire) if deadline < math.inf else None
 
-    def _expire(self, number: int, name: str, seconds: float, transferred: float) -> None:
-        """Fail a call whose time is over.
+    def _expire(self) -> None:
+        """Fail the calls whose time is over.
 
-        If data of large messages was arriving during that time, the call first gets as much extra
+        If data of large messages was arriving during that time, a call first gets as much extra
         time, because its response may be waiting behind that data.
         """
-        response = self._calls.get(number)
-        if response is None or response.done():
-            return
-        more = self._transfers.seconds - transferred
-        if more > 0:
-            transferred += more
-            self._loop.call_later(more, self._expire, number, name, seconds, transferred)
-            return
-        reason = f"no response to {name!r} within {seconds:g} seconds"
-        response.set_exception(AnswerLost(self.url, reason))
+        now, earliest = self._loop.time(), math.inf
+        for number, (deadline, name, seconds, transferred) in self._deadlines.items():
+            response = self._calls.get(number)
+            if response is None or response.done():
+                continue
+            more = self.transfers.seconds - transferred
+            if deadline > now:
+                earliest = min(earliest, deadline)
+            elif more > 0:
+                self._deadlines[number] = (now + more, name, seconds, self.transfers.seconds)
+                earliest = min(earliest, now + more)
+            else:
+                reason = f"no response to {name!r} within {seconds:g} seconds"
+                response.set_exception(AnswerLost(self.url, reason))
+        self._set_timer(earliest)
 
     def _end(self, reason: str) -> None:
+        self._set_timer(math.inf)
         self.close_reason = reason
         self.closed.set()
         lost = AnswerLost(self.url, f"the connection ended: {reason}")

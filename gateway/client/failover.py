@@ -9,139 +9,27 @@ lease, and a second execution changes nothing more.
 from __future__ import annotations
 
 import asyncio
-import itertools
-import math
 import os
-from collections.abc import Callable, Iterable, Mapping
-from contextvars import Context
-from typing import Any, NamedTuple
+from collections import deque
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from msgspec import Struct
 
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
-from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Unreachable
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
+from quorate.gateway.client.connection import Answer, AnswerLost, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import parse_urls, without_password
 from quorate.gateway.schema.preferences import preferring_wait
 from quorate.gateway.schema.retry_safety import READS, is_call_repeatable
-from quorate.gateway.wire.frames import Pushed
 
 UNREACHED = 0
 UNAUTHORIZED = 401
 LOST = 504
-
-OnLeaving = Callable[[str], None]
-
-
-class Connections:
-    """One connection to each node, opened by the first call to it and reopened when needed."""
-
-    def __init__(self, on_leaving: OnLeaving, credentials: Credentials) -> None:
-        self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
-        self._credentials = credentials
-        self._opened: dict[str, asyncio.Task[Connection]] = {}
-        # Connections to stopping nodes: they get no new calls, but still receive responses.
-        self._leaving: set[Connection] = set()
-        self._closing: set[asyncio.Task[None]] = set()
-
-    async def close(self) -> None:
-        """Close all connections. A later call opens new ones."""
-        opened, self._opened = self._opened, {}
-        pending = [opening for opening in opened.values() if not opening.done()]
-        for opening in pending:
-            opening.cancel()
-        await asyncio.gather(*pending, return_exceptions=True)
-        # A connection that has ended may belong to a closed event loop, so it is not touched.
-        open_ = [opening.result() for opening in opened.values() if not _has_ended(opening)]
-        for connection in (*open_, *self._leaving):
-            self._close_soon(connection)
-        self._leaving.clear()
-        await asyncio.gather(*self._closing)
-
-    async def ask(
-        self,
-        url: str,
-        name: str,
-        body: Mapping[str, object],
-        *,
-        extras: Mapping[str, object],
-        answer_seconds: float,
-        until: float = math.inf,
-    ) -> Answer:
-        """Make one attempt. Status 0: the node was not reached. 504: the response was lost.
-
-        *until* is the loop time by which the node should answer. A node that knows `Prefer: wait`
-        answers by then, and reports whether it executed the call.
-        """
-        try:
-            connection = await self._connection(url)
-            if until < math.inf and connection.keeps_preferences:
-                left = max(until - asyncio.get_running_loop().time(), ATTEMPT_SECONDS_MIN)
-                answer_seconds = min(answer_seconds, left + LATE_SECONDS)
-                extras = preferring_wait(extras, left)
-            before = connection.transfer_seconds
-            answer = await connection.call(
-                name, body, timeout_seconds=answer_seconds, extras=extras
-            )
-        except Unreachable as error:
-            if error.needs_token:
-                return Answer(UNAUTHORIZED, {"detail": str(error), "code": "unauthorized"}, 0)
-            return Answer(UNREACHED, {"detail": error.reason}, 0)
-        except AnswerLost as error:
-            answer = Answer(LOST, {"detail": error.reason}, 0)
-        else:
-            if self._leaving:
-                self._close_if_idle(connection)
-        if answer.status in _RETRIED:
-            return answer._replace(transfer_seconds=connection.transfer_seconds - before)
-        return answer
-
-    async def _connection(self, url: str) -> Connection:
-        """Return the open connection, or open one. Concurrent callers share the same attempt."""
-        opening = self._opened.get(url)
-        if opening is None or _has_ended(opening):
-            # The connection outlives this call, so it does not belong to the call's trace.
-            opening = asyncio.create_task(self._open(url), context=Context())
-            # `_has_ended` also reads the exception. asyncio may log exceptions that nothing reads.
-            opening.add_done_callback(_has_ended)
-            self._opened[url] = opening
-        if opening.done():
-            return opening.result()
-        return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
-
-    async def _open(self, url: str) -> Connection:
-        return await Connection.open(
-            url,
-            on_pushed=lambda pushed: self._on_pushed(url, pushed),
-            credentials=self._credentials,
-        )
-
-    def _on_pushed(self, url: str, pushed: Pushed) -> None:
-        opening = self._opened.get(url)
-        if pushed.kind != "leaving" or opening is None or not opening.done():
-            return  # If the connection is still opening, the node refuses its first call.
-        connection = self._opened.pop(url).result()
-        self._leaving = {one for one in self._leaving if not one.closed.is_set()} | {connection}
-        self._close_if_idle(connection)
-        self._on_leaving(url)
-
-    def _close_if_idle(self, connection: Connection) -> None:
-        """Close a stopping node's connection after the last response: the node waits for this."""
-        if connection in self._leaving and (connection.is_idle or connection.closed.is_set()):
-            self._leaving.discard(connection)
-            self._close_soon(connection)
-
-    def _close_soon(self, connection: Connection) -> None:
-        closing = asyncio.create_task(connection.close())
-        self._closing.add(closing)
-        closing.add_done_callback(self._closing.discard)
-
-
-def _has_ended(opening: asyncio.Task[Connection]) -> bool:
-    if not opening.done():
-        return False
-    return opening.cancelled() or bool(opening.exception()) or opening.result().closed.is_set()
-
 
 Object = dict[str, Any]
 
@@ -166,14 +54,52 @@ _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
 
-class _Call(NamedTuple):
-    """A call, as it is sent to every node."""
+class _Call(Struct):
+    """A call, as it is sent to every node, and the state of its attempts."""
 
     name: str
     body: Mapping[str, object]
     extras: Mapping[str, object]
     answer_seconds: float
-    is_limited: bool = False  # Whether an attempt must end when the time for retries is over.
+    until: float  # The loop time at which retries end.
+    is_limited: bool  # Whether an attempt must end when the time for retries is over.
+    failures: int = 0
+    may_have_happened: bool = False
+
+
+class _Places:
+    """Limits the number of concurrent calls. Unlike with a semaphore, `take` needs no `await`."""
+
+    def __init__(self, count: int) -> None:
+        self.free = count
+        self._waiters: deque[asyncio.Future[None]] = deque()
+
+    def take(self) -> bool:
+        """Take a place if one is free."""
+        if not self.free:
+            return False
+        self.free -= 1
+        return True
+
+    async def wait(self) -> None:
+        """Wait for a place after `take` has failed. Callers get places in the order of arrival."""
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiters.append(waiter)
+        try:
+            await waiter
+        except asyncio.CancelledError:
+            if not waiter.cancelled():  # The caller was cancelled after it got the place.
+                self.release()
+            raise
+
+    def release(self) -> None:
+        """Pass a place on to the next caller, or free it."""
+        while self._waiters:
+            waiter = self._waiters.popleft()
+            if not waiter.cancelled():
+                waiter.set_result(None)
+                return
+        self.free += 1
 
 
 class Caller:
@@ -198,8 +124,8 @@ class Caller:
         self._loop = loop
         self._process = os.getpid()
         self._connections = Connections(self._nodes.avoid, self.credentials)
-        self._waiting = asyncio.Semaphore(WAITING_MAX)
-        self._calling = asyncio.Semaphore(CALLING_MAX)
+        self._waiting = _Places(WAITING_MAX)
+        self._calling = _Places(CALLING_MAX)
         self._answered_at = float("-inf")  # When a call was last answered.
         self._refused: Answer | None = None  # The latest response, if its call has to be retried.
 
@@ -233,33 +159,38 @@ class Caller:
         """
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
         clock = asyncio.get_running_loop()
-        self._use(clock)
-        began = clock.time()
-        if wait == 0:
-            await self._acquire(self._calling, began, patience)
-            try:
-                # If there is no time for retries, the only attempt may take all `answer_seconds`.
-                call = _Call(name, body, extras, answer_seconds, is_limited=patience > 0)
-                until = max(began, self._answered_at) + patience
-                return await self._call_any_node(call, until, accepts_503=accepts_503)
-            finally:
-                self._calling.release()
-        await self._acquire(self._waiting, began, patience + WAIT_SECONDS_MAX)
+        if clock is not self._loop:
+            self._use(clock)
+        began = now = clock.time()
+        places = self._waiting if wait else self._calling
+        if not places.take():
+            await self._acquire(places, began, patience + (WAIT_SECONDS_MAX if wait else 0))
+            began, now = max(began, self._answered_at), clock.time()
         try:
-            if self._waiting.locked():
-                # Wait for a shorter time, so that other long polls can start soon.
-                wait = min(wait, CROWDED_WAIT_SECONDS)
-            waiting = {**body, "wait": round(wait, 3)}
-            call = _Call(name, waiting, extras, wait + answer_seconds)
-            until = clock.time() + patience + wait
-            return await self._call_any_node(call, until, accepts_503=accepts_503)
+            # If there is no time for retries, the only attempt may take all `answer_seconds`.
+            call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
+            if wait:
+                call = self._as_long_poll(call, wait, now + patience)
+            while True:
+                url = self._nodes.first
+                answer = await self._attempt(url, call, clock)
+                if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
+                    return answer
+                await self._prepare_retry(url, call, answer)
         finally:
-            self._waiting.release()
+            places.release()
+
+    def _as_long_poll(self, call: _Call, wait: float, until: float) -> _Call:
+        """Return *call* with the time that the node may wait before it answers."""
+        if not self._waiting.free:
+            # Wait for a shorter time, so that other long polls can start soon.
+            wait = min(wait, CROWDED_WAIT_SECONDS)
+        body = {**call.body, "wait": round(wait, 3)}
+        seconds = wait + call.answer_seconds
+        return _Call(call.name, body, call.extras, seconds, until + wait, is_limited=False)
 
     def _use(self, loop: asyncio.AbstractEventLoop) -> None:
         """Send calls on *loop* from now on, unless another loop sends them."""
-        if self._loop is loop:
-            return
         if self._is_in_use():
             raise RuntimeError("event loops cannot share a client: create one for each loop")
         self._begin(loop)
@@ -268,16 +199,13 @@ class Caller:
         """Whether the client's event loop is running in this process, not only in its parent."""
         return self._loop is not None and self._loop.is_running() and self._process == os.getpid()
 
-    async def _acquire(self, places: asyncio.Semaphore, began: float, seconds: float) -> None:
+    async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
         """Wait until another call may be sent, or until no call was answered for *seconds*.
 
         Raises:
             ClusterFull, Overloaded: earlier calls got this error. This call was not sent.
             NoQuorum: earlier calls got no response. This call was not sent.
         """
-        if not places.locked():
-            await places.acquire()
-            return
         clock = asyncio.get_running_loop()
         timer: asyncio.TimerHandle
 
@@ -292,7 +220,7 @@ class Caller:
         timer = clock.call_at(began + seconds, check)
         try:
             async with asyncio.timeout(None) as limit:
-                await places.acquire()
+                await places.wait()
         except TimeoutError:
             raise self._not_sent() from None
         finally:
@@ -307,40 +235,55 @@ class Caller:
             f"request not sent: earlier requests to {self._all_nodes()} got no response"
         )
 
-    async def _call_any_node(self, call: _Call, until: float, *, accepts_503: bool) -> Answer:
-        may_have_happened = False
-        clock = asyncio.get_running_loop()
-        for tries in itertools.count(1):
-            url = self._nodes.first
-            answer = await self._connections.ask(
-                url,
-                call.name,
-                call.body,
-                extras=call.extras,
-                answer_seconds=call.answer_seconds,
-                until=until if call.is_limited else math.inf,
+    async def _attempt(self, url: str, call: _Call, clock: asyncio.AbstractEventLoop) -> Answer:
+        """Make one attempt. Status 0: the node was not reached. 504: the response was lost.
+
+        A node that knows `Prefer: wait` answers a limited call before the time for retries is over,
+        and reports whether it executed the call.
+        """
+        connections, seconds, extras = self._connections, call.answer_seconds, call.extras
+        try:
+            connection = connections.get(url) or await connections.open(url)
+            if call.is_limited and not connection.is_first_version:
+                left = call.until - clock.time()
+                if left < seconds + PROPOSE_TIMEOUT_SECONDS:  # Otherwise it shortens no time limit.
+                    left = max(left, ATTEMPT_SECONDS_MIN)
+                    seconds = min(seconds, left + LATE_SECONDS)
+                    extras = preferring_wait(extras, left)
+            before = connection.transfers.seconds
+            answer = await connection.call(
+                call.name, call.body, timeout_seconds=seconds, extras=extras
             )
-            status, value = answer.status, answer.value
-            is_retried = status in _RETRIED and value.get("code") != _QUEUE_FULL
-            if is_retried:
-                self._refused = answer
-            else:
-                self._answered_at = clock.time()
-                self._refused = None
-            if 0 < status < 400 or (status == 503 and accepts_503):
-                return answer
-            if not is_retried:
-                raise refusal(status, value)
-            may_have_happened |= status == LOST and call.name not in READS
-            self._nodes.avoid(url)
-            until += answer.transfer_seconds  # Time in which data was arriving does not count.
-            is_over = may_have_happened and not is_call_repeatable(call.name, call.body)
-            if is_over or not await self._pause(tries, until):
-                message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
-                if may_have_happened:
-                    raise OutcomeUnknown(message)
-                raise self._not_executed(status, value, message)
-        raise AssertionError("unreachable: the loop is endless")
+            if connections.leaving:
+                connections.close_if_idle(connection)
+        except Unreachable as error:
+            answer = Answer(UNREACHED, {"detail": error.reason}, 0)
+            if error.needs_token:
+                answer = Answer(UNAUTHORIZED, {"detail": str(error), "code": "unauthorized"}, 0)
+        except AnswerLost as error:
+            answer = Answer(LOST, {"detail": error.reason}, 0)
+        if not _is_retried(answer):
+            self._answered_at, self._refused = clock.time(), None
+            return answer
+        self._refused = answer
+        if answer.status != UNREACHED:  # Time in which data was arriving does not count.
+            call.until += connection.transfers.seconds - before
+        return answer
+
+    async def _prepare_retry(self, url: str, call: _Call, answer: Answer) -> None:
+        """Wait until a failed call may go to the next node. If it may not, raise its error."""
+        status, value = answer.status, answer.value
+        if not _is_retried(answer):
+            raise refusal(status, value)
+        call.failures += 1
+        call.may_have_happened |= status == LOST and call.name not in READS
+        self._nodes.avoid(url)
+        is_over = call.may_have_happened and not is_call_repeatable(call.name, call.body)
+        if is_over or not await self._pause(call.failures, call.until):
+            message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
+            if call.may_have_happened:
+                raise OutcomeUnknown(message)
+            raise self._not_executed(status, value, message)
 
     async def _pause(self, tries: int, until: float) -> bool:
         """Wait a little if all URLs have been tried. Returns False once the time is up."""
@@ -367,3 +310,7 @@ class Caller:
 
     def _all_nodes(self) -> str:
         return ", ".join(map(without_password, self.urls))
+
+
+def _is_retried(answer: Answer) -> bool:
+    return answer.status in _RETRIED and answer.value.get("code") != _QUEUE_FULL

@@ -96,16 +96,13 @@ class Submission(Generic[R_co]):
 
     def body(self) -> dict[str, Any]:
         """Return the request body. It has an id, so that resending it creates no second task."""
-        body: dict[str, Any] = {
-            "id": new_id(),
-            "type": self.type,
-            "data": self.data,
-            **requested(self.options),
-        }
+        body: dict[str, Any] = {"id": new_id(), "type": self.type, "data": self.data}
+        if self.options:
+            body |= requested(self.options)
+            if "run_at" in body:
+                body["run_at"] = of_caller(body["run_at"])
         if self.argument is not None:
             body["argument"] = self.argument
-        if "run_at" in body:
-            body["run_at"] = of_caller(body["run_at"])
         return body
 
 

@@ -135,6 +135,8 @@ def list_of(check: Check[T], *, items_max: int, items_min: int = 0) -> Check[tup
             raise refused("must be a list")
         if not items_min <= len(value) <= items_max:
             raise refused(f"must have {items_min} to {items_max} items, has {len(value)}")
+        if check.read is _anything:
+            return tuple(value)
         return tuple(each(f"[{place}]", check, item) for place, item in enumerate(value))
 
     limits = {"minItems": items_min, "maxItems": items_max}

@@ -101,11 +101,11 @@ class Shape:
     def read(self, value: object) -> Members:
         """Read *value*. Errors are collected: `close` or `end` raises them."""
         members = Members()
-        if not isinstance(value, Mapping):
+        if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
             members.refuse("", f"{self.what} must be an object")
             return members
         for name, member in value.items():
-            if members.has_enough_mistakes:
+            if len(members.errors) >= ERRORS_MAX:  # Further errors are not reported.
                 return members
             field = self._by_name.get(name)
             if field is None:
@@ -119,12 +119,8 @@ class Shape:
         for name in self._required:
             if name not in value:
                 members.refuse(name, "is required")
-        given = [field.name for field in self._never_together if field.name in value]
-        for name in given[1:]:
-            members.refuse(name, f"cannot be combined with {given[0]}")
-        for name, other in self._only_with.items():
-            if name in value and other not in value:
-                members.refuse(name, f"can only be given together with {other}")
+        if self._never_together or self._only_with:
+            self._check_combinations(value, members)
         return members
 
     def nested(self) -> Check[Members]:
@@ -137,6 +133,14 @@ class Shape:
 
         return Check(read, self.schema)
 
+    def _check_combinations(self, value: Mapping[str, object], members: Members) -> None:
+        given = [field.name for field in self._never_together if field.name in value]
+        for name in given[1:]:
+            members.refuse(name, f"cannot be combined with {given[0]}")
+        for name, other in self._only_with.items():
+            if name in value and other not in value:
+                members.refuse(name, f"can only be given together with {other}")
+
     def _unknown(self, name: str) -> str:
         if name in self._unserved:
             return "is not supported by this version of Quorate"
@@ -146,11 +150,11 @@ class Shape:
 class Members:
     """The fields that a shape has read. Call `close` or `end` before using them."""
 
-    __slots__ = ("_errors", "values")
+    __slots__ = ("errors", "values")
 
     def __init__(self) -> None:
         self.values: dict[str, Any] = {}
-        self._errors: list[tuple[str, str]] = []
+        self.errors: list[tuple[str, str]] = []
 
     def __getitem__(self, field: Field[T]) -> T:
         """The field's value. If it was omitted: its default, or None without a default."""
@@ -168,17 +172,12 @@ class Members:
 
     def refuse(self, name: str, message: str) -> None:
         """Add an error, for example about a combination of fields."""
-        self._errors.append((name, message))
+        self.errors.append((name, message))
 
     @property
     def has_mistakes(self) -> bool:
         """Whether there is any error."""
-        return bool(self._errors)
-
-    @property
-    def has_enough_mistakes(self) -> bool:
-        """Whether there are already `ERRORS_MAX` errors. Further errors are not reported."""
-        return len(self._errors) >= ERRORS_MAX
+        return bool(self.errors)
 
     def end(self) -> None:
         """Raise the errors of an object that is part of another one.
@@ -186,8 +185,8 @@ class Members:
         Raises:
             Invalid: there are errors; each has its path within this object.
         """
-        if self._errors:
-            raise Invalid(*((f".{name}" if name else "", said) for name, said in self._errors))
+        if self.errors:
+            raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
 
     def close(self) -> None:
         """Raise the errors of a whole body or query.
@@ -195,8 +194,8 @@ class Members:
         Raises:
             Problem: 422, with every error.
         """
-        if self._errors:
-            raise invalid([FieldError(name, message) for name, message in self._errors])
+        if self.errors:
+            raise invalid([FieldError(name, message) for name, message in self.errors])
 
 
 def _described(field: Field[Any]) -> Schema:

@@ -22,7 +22,7 @@ def accepted(committed: Committed[R | Refused]) -> Committed[R]:
     """
     if isinstance(committed.reply, Refused):
         raise of_refusal(committed.reply, write_headers(committed))
-    return Committed(committed.reply, committed.index, committed.term)
+    return committed  # type: ignore[return-value]  # The reply was checked above.
 
 
 def write_headers(committed: Committed[R]) -> dict[str, str]:

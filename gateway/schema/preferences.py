@@ -19,10 +19,7 @@ def preferring_wait(extras: Mapping[str, object], seconds: float) -> Mapping[str
     return {**extras, "prefer": ", ".join(map(str, [*preferences, f"wait={seconds:.3f}"]))}
 
 
-def preferred_wait(headers: Mapping[str, str]) -> float | None:
+def preferred_wait(preferences: str) -> float | None:
     """Return how many seconds the client wants to wait. RFC 7240 itself allows only integers."""
-    preferences = headers.get("prefer")
-    if preferences is None or "wait" not in preferences:
-        return None
     found = _WAIT.search(preferences)
     return None if found is None else float(found[1])

@@ -227,7 +227,8 @@ def reading(query: Mapping[str, object]) -> Reading:
 
 def nothing(query: Mapping[str, object]) -> None:
     """Check that there are no query parameters."""
-    _read(NOTHING, query)
+    if query:
+        _read(NOTHING, query)
 
 
 def cursor_text(list_: str, cursor: int | str | None) -> str | None:

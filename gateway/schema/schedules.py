@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.queries import ScheduleView
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
-from quorate.gateway.schema import field_types, requests, timestamps
+from quorate.gateway.schema import field_types, submissions, timestamps
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.request_bodies import DELAY_SECONDS_MAX, KEY, KEY_ON_FAILURE, SUBMISSION
@@ -146,7 +146,7 @@ def put(body: object, name: str, standard: SubmitDefaults, written_in: Format) -
     # Clusters with rules before `SCHEDULES_FROM` refuse schedules, so the task may use all fields
     # of that version.
     rules = SCHEDULES_FROM
-    task = requests.task_of(members[TASK], None, None, standard, written_in, rules, where=where)
+    task = submissions.scheduled_task(members[TASK], standard, written_in, rules, where=where)
     timing = Timing(
         cron=members.get(CRON, ()),
         every_ms=members.get(EVERY, None),

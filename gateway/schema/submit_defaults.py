@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import Backoff, Policy
@@ -22,8 +21,7 @@ T = TypeVar("T")
 _STANDARD = Policy()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SubmitDefaults:
+class SubmitDefaults(NamedTuple):
     """Retry settings for tasks that are submitted without them.
 
     Set the same variables on every node. Otherwise a submission that is repeated on another node is

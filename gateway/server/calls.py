@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
+
+from msgspec import Struct
 
 from quorate.gateway.schema.preferences import preferred_wait
 from quorate.gateway.schema.problems import Problem
@@ -19,7 +21,7 @@ from quorate.gateway.wire.ids import normalized
 T = TypeVar("T")
 
 
-class Reply(NamedTuple):
+class Reply(Struct, frozen=True):
     """A handler's response. Its value is encoded in the client's format."""
 
     value: object
@@ -27,7 +29,7 @@ class Reply(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-class Body(NamedTuple):
+class Body(Struct, frozen=True):
     """A decoded body, and the format that it had."""
 
     value: object
@@ -39,12 +41,9 @@ class Call(ABC):
 
     __slots__ = ("headers", "path", "service")
 
-    def __init__(
-        self, service: Service, *, path: Mapping[str, str], headers: Mapping[str, str]
-    ) -> None:
-        self.service = service
-        self.path = path  # The parameters in the route's path.
-        self.headers = headers  # The HTTP headers, or the extras of a frame, with the same names.
+    service: Service
+    path: Mapping[str, str]  # The parameters in the route's path.
+    headers: Mapping[str, str]  # The HTTP headers, or the extras of a frame, with the same names.
 
     @property
     @abstractmethod
@@ -85,10 +84,13 @@ class Call(ABC):
 Handler = Callable[[Call], Awaitable[Reply]]
 
 
-async def answer(handler: Handler, call: Call) -> Reply:
+def answer(handler: Handler, call: Call) -> Awaitable[Reply]:
     """Run the handler, within the time that the client prefers to wait."""
-    seconds = preferred_wait(call.headers)
-    if seconds is None:
-        return await handler(call)
+    preferences = call.headers.get("prefer", "")
+    seconds = preferred_wait(preferences) if "wait" in preferences else None
+    return handler(call) if seconds is None else _answer_within(seconds, handler, call)
+
+
+async def _answer_within(seconds: float, handler: Handler, call: Call) -> Reply:
     with limited_to(seconds):
         return await handler(call)

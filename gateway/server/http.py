@@ -6,6 +6,7 @@ The Accept header selects the format of the response (RFC 9110, §12.5.1).
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import TypeVar
 
 from aiohttp import web
@@ -52,6 +53,8 @@ T = TypeVar("T")
 CONTENT_BYTES_MAX = 2 << 20
 
 FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
+# The format of each object in a body, by the body's media type.
+_WRITTEN_IN = {LINES: Format.JSON} | {each.value: each for each in Format}
 
 
 class HttpCall(Call):
@@ -60,11 +63,15 @@ class HttpCall(Call):
     __slots__ = ("_request",)
 
     def __init__(self, service: Service, request: web.Request) -> None:
-        super().__init__(service, path=request.match_info, headers=request.headers)
+        self.service = service
+        self.path = request.match_info
+        self.headers = request.headers
         self._request = request
 
     @property
     def query(self) -> Mapping[str, object]:
+        if not self._request.query_string:
+            return {}
         query = self._request.query
         doubled = sorted({name for name in query if len(query.getall(name)) > 1})
         if doubled:
@@ -80,7 +87,7 @@ class HttpCall(Call):
         with bodies.reading(self._request) as reader:
             content = await reader.content()
             if not content and empty is not None:
-                return parse(Body(empty, _written_in(media)))
+                return parse(Body(empty, _WRITTEN_IN[media]))
             if len(content) <= INLINE_BYTES_MAX:
                 return _parsed(content, media, parse, many)
             return await aside(_parsed, content, media, parse, many)
@@ -88,7 +95,7 @@ class HttpCall(Call):
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
     """Answer *request*. Check first that the client accepts a format that we can send."""
-    accepted = _accepted(request)
+    accepted = _accepted(header_of(request))
     reply = await answer(handler, HttpCall(service, request))
     return web.Response(
         status=reply.status,
@@ -103,26 +110,22 @@ def _parsed(content: bytes, media: str, parse: Callable[[Body], T], many: str | 
         value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
     except Undecodable as error:
         raise Problem("undecodable", str(error)) from None
-    return parse(Body(value, _written_in(media)))
+    return parse(Body(value, _WRITTEN_IN[media]))
 
 
 def _decoded(content: bytes, media: str) -> object:
     # Check the size first: decoding five million empty lists would block the event loop, even if
     # another thread did it.
-    size = json_bytes_min(content) if media == Format.JSON else len(content)
-    if size > CONTENT_BYTES_MAX:
+    if len(content) > CONTENT_BYTES_MAX and (
+        media != Format.JSON or json_bytes_min(content) > CONTENT_BYTES_MAX
+    ):
         raise too_large(CONTENT_BYTES_MAX)
-    return decode(content, Format(media))
+    return decode(content, _WRITTEN_IN[media])
 
 
-def _written_in(media: str) -> Format:
-    """The format of each object in a body of this media type."""
-    return Format.JSON if media == LINES else Format(media)
-
-
-def _accepted(request: web.Request) -> Format:
+@lru_cache(maxsize=16)  # Nearly all requests have one of a few headers.
+def _accepted(header: str) -> Format:
     """The format with the highest weight in Accept; JSON if all are equal."""
-    header = header_of(request)
     if not header.strip():
         return Format.JSON
     weights = {format_: weight(header, format_) for format_ in Format}
@@ -142,7 +145,7 @@ def _media_of(request: web.Request, *, is_bulk: bool) -> str:
             f"Content-Encoding {coding[:64]!r} is not supported: send the body uncompressed",
         )
     given = request.headers.get("Content-Type", "").strip()
-    if not given:
+    if not given or given == Format.JSON:
         return Format.JSON
     charset = (request.charset or "utf-8").lower()
     taken = (*Format, LINES) if is_bulk else tuple(Format)

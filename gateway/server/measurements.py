@@ -17,6 +17,7 @@ class Measures:
 
     def __init__(self) -> None:
         self.requests: dict[tuple[str, str, int], Distribution] = defaultdict(Distribution)
+        # The calls over `/connect`, successful or not, by name.
         self.calls: dict[str, Distribution] = defaultdict(Distribution)
         self.problems: Counter[str] = Counter()
         self.commit_seconds = Distribution()
@@ -25,10 +26,6 @@ class Measures:
     def request(self, method: str, route: str, status: int, seconds: float) -> None:
         """Record an HTTP response. *route* is the path of the route, not of the request."""
         self.requests[_known(method), route, status].add(seconds)
-
-    def call(self, name: str, seconds: float) -> None:
-        """Record a call over `/connect`, successful or not."""
-        self.calls[name].add(seconds)
 
     def problem(self, code: str) -> None:
         """Record an error response, over HTTP or `/connect`."""

@@ -64,6 +64,7 @@ def _authority(origin: str) -> str:
         return ""
 
 
+@functools.lru_cache(maxsize=256)
 def _hostname(host: str) -> str:
     try:
         return urlsplit(f"//{host}").hostname or ""

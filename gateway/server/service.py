@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
@@ -101,8 +101,10 @@ class Service:
     type_options: StatedOptions = field(init=False)
     member_views: MemberViews = field(init=False)
     recorder: Recorder = field(init=False)
+    now: Callable[[], float] = field(init=False)  # The clock of the event loop.
 
     def __post_init__(self) -> None:
+        self.now = asyncio.get_running_loop().time
         self.sessions = Sessions(self.replica, self.watching)
         self.polls = Polls(self.replica, self.watching)
         self.readiness = Readiness(self.replica, self.watching)
@@ -138,9 +140,8 @@ class Service:
         if self.rules >= needed:
             return
         await self.read(Span(), FRESH)  # This node may not have applied the newest rules yet.
-        loop = asyncio.get_running_loop()
-        until = loop.time() + NEW_CLUSTER_SECONDS
-        while self.rules == FIRST_VERSION and loop.time() < until:  # noqa: ASYNC110 - No event.
+        until = self.now() + NEW_CLUSTER_SECONDS
+        while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
             await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
         if self.rules < needed:
             raise upgrade_pending(what)
@@ -158,10 +159,11 @@ class Service:
             if caller.is_limited:
                 await scopes.check_command(self.replica, caller, command)
             command = signed(command, caller, rules=self.rules)
-        loop = asyncio.get_running_loop()
-        started = loop.time()
-        committed = await self.replica.propose(command, timeout_seconds=_seconds_allowed.get())
-        self.measures.commit_seconds.add(loop.time() - started)
+        started = self.now()
+        committed = await self.replica.propose_nowait(
+            command, timeout_seconds=_seconds_allowed.get()
+        )
+        self.measures.commit_seconds.add(self.now() - started)
         return accepted(committed)
 
     async def note_change(self, change: str, node: str | None = None) -> None:

@@ -11,12 +11,14 @@ import base64
 import binascii
 import json
 import math
+import sys
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from enum import StrEnum
+from typing import Annotated, Any
 
 import msgpack
+import msgspec
 
 from quorate.gateway.wire.ids import random_bits
 
@@ -25,9 +27,7 @@ INTEGER_MIN = -(1 << 63)
 INTEGER_MAX = (1 << 64) - 1
 _BYTES_MEMBER = "$bytes"
 _PLAIN = frozenset({str, bytes, bool, type(None)})  # Values of these types need no check.
-# Smaller payloads are decoded and encoded again, which is faster than leaving a gap (see `Draft`).
-_UNPACKED_BYTES_MAX = 4 << 10
-_MARK_TYPE = 1  # The msgpack extension type that marks a gap; it is never sent.
+_TYPED_LEVELS = 7  # Each further level would double the size of the type from `_common_values`.
 
 
 class Format(StrEnum):
@@ -35,6 +35,14 @@ class Format(StrEnum):
 
     JSON = "application/json"
     MSGPACK = "application/msgpack"
+
+
+_JSON = Format.JSON  # Looking up a member of an enum is slow in Python 3.11.
+_MSGPACK = Format.MSGPACK
+
+
+class NotPacked(Exception):
+    """A stored payload is in another format than msgpack, so `pack` cannot copy it."""
 
 
 class Undecodable(ValueError):
@@ -50,8 +58,15 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     Raises:
         Undecodable: names the broken rule, and the place if it is known.
     """
+    if written_in is _MSGPACK:
+        try:
+            value: object = _unpack_common(body)
+            if pack(value) == body:  # With duplicate members, the bytes would differ.
+                return value
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            pass  # The body is unusual or invalid. The checks below decide, and name the reason.
     try:
-        value = _from_json(body) if written_in is Format.JSON else _from_msgpack(body)
+        value = _from_json(body) if written_in is _JSON else _from_msgpack(body)
     except RecursionError:
         raise _too_deep(around) from None
     _check_tree(value, around)
@@ -60,18 +75,18 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
 
 def encode(value: object, written_in: Format) -> bytes:
     """*value* in the shortest form of the format."""
-    if written_in is Format.MSGPACK:
-        packed: bytes = msgpack.packb(value)
-        return packed
-    return _json(value, _tagged)
+    return pack(value) if written_in is _MSGPACK else _json_text(value).encode()
 
 
-@dataclass(frozen=True, slots=True)
 class Stored:
     """A payload that `encode` wrote. Responses in the same format contain it unchanged."""
 
-    payload: bytes
-    content_type: str
+    # This is not a dataclass, because msgspec would encode the fields of a dataclass.
+    __slots__ = ("content_type", "payload")
+
+    def __init__(self, payload: bytes, content_type: str) -> None:
+        self.payload = payload
+        self.content_type = content_type
 
     def written_in(self, format_: Format) -> bytes:
         """The payload in the given format."""
@@ -80,8 +95,7 @@ class Stored:
         return encode(decode_stored(self.payload, self.content_type), format_)
 
 
-@dataclass(frozen=True, slots=True)
-class Draft:
+class Draft(msgspec.Struct, frozen=True):
     """A body with a gap for each stored payload. Filling the gaps may take long."""
 
     parts: list[bytes]  # The encoded text around the gaps: one part more than gaps.
@@ -108,26 +122,19 @@ def draft(value: object, written_in: Format) -> Draft:
     Gaps are marked with an unpredictable number, so that no content can be mistaken for a mark.
     """
     gaps: list[Stored] = []
-    if written_in is Format.MSGPACK:
-        return _msgpack_draft(value, gaps)
-    mark = random_bits(128).to_bytes(16)
-    body = _json(value, lambda item: _gap(item, gaps, mark.hex()))
-    return Draft(body.split(b'"' + mark.hex().encode() + b'"'), gaps, written_in)
+    mark = f"{random_bits(128):032x}"
 
+    def marked(item: object) -> object:
+        if not isinstance(item, Stored):
+            return _tagged(item)
+        gaps.append(item)
+        return mark
 
-def _msgpack_draft(value: object, gaps: list[Stored]) -> Draft:
-    mark = b""
-
-    def fill_or_mark(item: object) -> object:
-        nonlocal mark
-        if isinstance(item, Stored) and len(item.payload) <= _UNPACKED_BYTES_MAX:
-            return decode_stored(item.payload, item.content_type)
-        mark = mark or random_bits(128).to_bytes(16)
-        return _gap(item, gaps, msgpack.ExtType(_MARK_TYPE, mark))
-
-    body = msgpack.packb(value, default=fill_or_mark)
-    parts = body.split(b"\xd8" + bytes((_MARK_TYPE,)) + mark) if gaps else [body]
-    return Draft(parts, gaps, Format.MSGPACK)
+    if written_in is _MSGPACK:
+        body = msgspec.msgpack.encode(value, enc_hook=marked)
+    else:
+        body = _json_encoder(marked)(value).encode()
+    return Draft(body.split(encode(mark, written_in)), gaps, written_in)
 
 
 def is_same(one: object, other: object) -> bool:
@@ -158,7 +165,7 @@ def decode_stored(payload: bytes, content_type: str) -> object:
 def _from_json(body: bytes) -> object:
     try:
         text = body.removeprefix(BOM_UTF8).decode()  # Windows editors begin files with this mark.
-        value = json.loads(text, object_pairs_hook=_members, parse_constant=_constant)
+        value = _json_value(text)
     except UnicodeDecodeError as error:
         raise Undecodable(f"not UTF-8: invalid byte at offset {error.start}") from None
     except json.JSONDecodeError as error:
@@ -214,18 +221,27 @@ def _untagged(members: dict[str, object]) -> object:
     return content if base64.b64encode(content).decode() == text else members
 
 
-def _json(value: object, default: Callable[[object], object]) -> bytes:
-    return json.dumps(
-        value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default
-    ).encode()
+def _json_encoder(default: Callable[[object], object]) -> Callable[[object], str]:
+    return json.JSONEncoder(
+        ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default
+    ).encode
 
 
-def _gap(item: object, gaps: list[Stored], mark: object) -> object:
-    """Return *mark* for a stored payload, and the usual encoding for any other item."""
+def _copied(item: object) -> msgspec.Raw:
     if not isinstance(item, Stored):
-        return _tagged(item)
-    gaps.append(item)
-    return mark
+        raise TypeError(f"{type(item).__name__} cannot be encoded")
+    if item.content_type != _MSGPACK:
+        raise NotPacked
+    return msgspec.Raw(item.payload)
+
+
+def _common_values() -> Any:
+    """The type of the values that msgspec can check: without bytes, and not deeply nested."""
+    finite: Any = Annotated[float, msgspec.Meta(ge=-sys.float_info.max, le=sys.float_info.max)]
+    values = scalars = finite | bool | int | str | None
+    for _ in range(_TYPED_LEVELS):
+        values = scalars | list[values] | dict[str, values]  # type: ignore[valid-type]
+    return values
 
 
 def _tagged(value: object) -> dict[str, str]:
@@ -284,3 +300,10 @@ def _refuse_lone_surrogates(value: object) -> None:
         json.dumps(value, ensure_ascii=False, default=_tagged).encode()
     except UnicodeEncodeError:
         raise Undecodable("a string contains a lone surrogate, which is not a character") from None
+
+
+# Packs a trusted value. Raises `NotPacked` if a stored payload in it has another format.
+pack = msgspec.msgpack.Encoder(enc_hook=_copied).encode
+_unpack_common = msgspec.msgpack.Decoder(_common_values()).decode
+_json_text = _json_encoder(_tagged)
+_json_value = json.JSONDecoder(object_pairs_hook=_members, parse_constant=_constant).decode

@@ -17,8 +17,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgpack
+from msgspec import Raw, Struct
 
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
 
 _LATER_MEMBERS: Mapping[str, frozenset[str]] = {
     "submit": frozenset({"argument"}),
@@ -70,7 +71,7 @@ class Misframed(Exception):
         self.reason = reason.encode("utf-8", "replace")[:_REASON_BYTES_MAX]
 
 
-class Called(NamedTuple):
+class Called(Struct):
     """A call's frame."""
 
     number: int  # Chosen by the caller; the reply has the same number.
@@ -79,26 +80,26 @@ class Called(NamedTuple):
     extras: Mapping[str, object]
 
 
-class Unreadable(NamedTuple):
+class Unreadable(Struct):
     """A call with invalid members. Only this call is refused."""
 
     number: int
     reason: str
 
 
-class Cancelled(NamedTuple):
+class Cancelled(Struct):
     """The caller no longer waits for this call: it gets no reply."""
 
     number: int
 
 
-class Replied(NamedTuple):
+class Replied(Struct):
     """A reply's frame. Status and value are the same as over HTTP."""
 
     number: int
     status: int
     value: Any
-    index: int  # type: ignore[assignment]  # Log index of the state shown, or 0.
+    index: int  # Log index of the state shown, or 0.
 
 
 class Pushed(NamedTuple):
@@ -189,7 +190,9 @@ def call_number(frame: bytes) -> int:
         head = [reader.unpack() for _ in range(min(size, 3))]
     except (ValueError, RecursionError, msgpack.UnpackException) as error:
         raise _not_msgpack(error) from None
-    return _call([*head, {}]).number
+    if head[:1] == ["cancel"]:
+        raise _unknown_kind("cancel")
+    return _client_frame([*head, {}]).number
 
 
 def read_told(message: bytes) -> Iterator[Replied | Pushed]:
@@ -202,14 +205,12 @@ def read_told(message: bytes) -> Iterator[Replied | Pushed]:
         frames = msgpack.unpackb(message)
     except (ValueError, RecursionError, msgpack.UnpackException) as error:
         raise _not_msgpack(error) from None
-    for frame in _frames(frames):
-        yield _server_frame(frame)
+    return map(_server_frame, _frames(frames))
 
 
 def message_of(frames: Sequence[bytes]) -> bytes:
     """One message with the given packed frames."""
-    header: bytes = msgpack.Packer().pack_array_header(len(frames))
-    return header + b"".join(frames)
+    return pack(list(map(Raw, frames)))
 
 
 def packed_call(
@@ -227,32 +228,22 @@ def packed_call(
 
 def packed_cancel(number: int) -> bytes:
     """The frame that cancels a call."""
-    packed: bytes = msgpack.packb(["cancel", number])
-    return packed
+    return pack(("cancel", number))
 
 
 def packed_reply(number: int, status: int, value: bytes, index: int) -> bytes:
     """A reply's frame; *value* is packed already."""
-    pack = msgpack.packb
-    return b"".join((_REPLY, pack(number), pack(status), value, pack(index)))
+    return pack(("reply", number, status, Raw(value), index))
 
 
 def packed(value: object) -> bytes:
     """Pack a trusted value."""
-    content: bytes = msgpack.packb(value)
-    return content
+    return pack(value)
 
 
 def packed_push(kind: str, content: bytes | None = None) -> bytes:
     """A frame that answers no call; *content* is packed already."""
-    if content is None:
-        packed: bytes = msgpack.packb([kind])
-        return packed
-    return b"".join((b"\x92", msgpack.packb(kind), content))
-
-
-# A reply is an array of five items, the first of which is "reply".
-_REPLY: bytes = b"\x95" + msgpack.packb("reply")
+    return pack((kind,) if content is None else (kind, Raw(content)))
 
 
 def _not_msgpack(error: Exception) -> Misframed:
@@ -273,52 +264,45 @@ def _check_count(count: int) -> None:
 
 
 def _server_frame(frame: Any) -> Replied | Pushed:
-    kind = _kind(frame)
-    if kind != "reply":
-        return Pushed(kind, frame[1] if len(frame) > 1 else None)
-    if len(frame) == 5 and all(type(frame[place]) is int for place in (1, 2, 4)):
-        return Replied(frame[1], frame[2], frame[3], frame[4])
+    if type(frame) is not list or not frame or type(frame[0]) is not str:
+        raise _without_kind()
+    if frame[0] != "reply":
+        return Pushed(frame[0], frame[1] if len(frame) > 1 else None)
+    if len(frame) == 5:
+        _, number, status, value, index = frame
+        if type(number) is type(status) is type(index) is int:
+            return Replied(number, status, value, index)
     raise Misframed(_PROTOCOL_ERROR, 'a reply must be ["reply", number, status, value, index]')
 
 
 def _client_frame(frame: Any) -> Called | Cancelled:
-    return _cancelled(frame) if _kind(frame) == "cancel" else _call(frame)
-
-
-def _call(frame: Any) -> Called:
-    kind = _kind(frame)
-    if kind != "call":
-        raise Misframed(_PROTOCOL_ERROR, f"unknown frame kind {kind[:32]!r}")
-    if len(frame) not in (4, 5) or type(frame[2]) is not str or type(frame[3]) is not dict:
-        raise Misframed(
-            _PROTOCOL_ERROR, 'a call must be ["call", number, name, body], with a map as body'
-        )
-    return Called(_number(frame[1]), frame[2], frame[3], _extras(frame[4:]))
-
-
-def _cancelled(frame: list[Any]) -> Cancelled:
-    if len(frame) != 2:
+    if type(frame) is not list or not frame or type(frame[0]) is not str:
+        raise _without_kind()
+    kind, size = frame[0], len(frame)
+    if kind == "call":
+        if not 4 <= size <= 5 or type(frame[2]) is not str or type(frame[3]) is not dict:
+            raise Misframed(
+                _PROTOCOL_ERROR, 'a call must be ["call", number, name, body], with a map as body'
+            )
+    elif kind != "cancel":
+        raise _unknown_kind(kind)
+    elif size != 2:
         raise Misframed(_PROTOCOL_ERROR, 'a cancel frame must be ["cancel", number]')
-    return Cancelled(_number(frame[1]))
-
-
-def _number(number: object) -> int:
+    number = frame[1]
     if type(number) is not int or not 0 < number <= NUMBER_MAX:
         raise Misframed(_PROTOCOL_ERROR, "a call's number must be a positive integer")
-    return number
-
-
-def _kind(frame: object) -> str:
-    if type(frame) is list and frame and type(frame[0]) is str:
-        return frame[0]
-    raise Misframed(_PROTOCOL_ERROR, "a frame must be an array that begins with its kind")
-
-
-def _extras(rest: list[Any]) -> Mapping[str, object]:
-    if not rest:
-        return {}
-    extras = rest[0]
-    if not isinstance(extras, dict) or not extras.keys() <= EXTRAS:
+    if kind == "cancel":
+        return Cancelled(number)
+    extras = frame[4] if size == 5 else {}
+    if type(extras) is not dict or not EXTRAS.issuperset(extras):
         known = ", ".join(sorted(EXTRAS))
         raise Misframed(_PROTOCOL_ERROR, f"a call's extras must be a map of {known}")
-    return extras
+    return Called(number, frame[2], frame[3], extras)
+
+
+def _without_kind() -> Misframed:
+    return Misframed(_PROTOCOL_ERROR, "a frame must be an array that begins with its kind")
+
+
+def _unknown_kind(kind: str) -> Misframed:
+    return Misframed(_PROTOCOL_ERROR, f"unknown frame kind {kind[:32]!r}")

@@ -7,14 +7,18 @@ age. The ids of one process always increase: within a millisecond, or when the c
 
 from __future__ import annotations
 
+import os
 import re
 import secrets
 import threading
 import time
+from array import array
 
 _RANDOM_BITS = 74  # rand_a (12) and rand_b (62).
-_COUNTED_BITS = 32  # Limits the increment between two ids of one millisecond.
-_PATTERN = re.compile(r"[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}", re.ASCII)
+_TAIL_BITS = 48  # The last of the five groups of digits.
+_TAIL_MASK = (1 << _TAIL_BITS) - 1
+_STEPS_BYTES = 256  # How many random bytes are drawn at once for increments, which have 32 bits.
+_PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", re.ASCII)
 
 
 def wall_ms() -> int:
@@ -29,7 +33,7 @@ def random_bits(count: int) -> int:
 
 def new_id() -> str:
     """A new UUIDv7, greater than all earlier ones of this process."""
-    return _sequence.next(wall_ms(), random_bits(_RANDOM_BITS))
+    return _sequence.next(time.time_ns() // 1_000_000)
 
 
 def uuid7(unix_ms: int, random: int) -> str:
@@ -50,17 +54,42 @@ class Sequence:
     """Generates UUIDv7s that always increase, even if the clock steps back."""
 
     def __init__(self) -> None:
-        self._last = 0  # The newest id's time and random bits, as one number.
+        self._unix_ms = -1  # The time in the newest id.
+        self._random = 0  # Its random bits, without those of the tail.
+        self._head = ""  # Its text before the tail.
+        self._tail = 0
+        self._steps = array("I")  # Random increments for the next ids of this millisecond.
         self._lock = threading.Lock()  # Each blocking client creates ids on a thread of its own.
 
-    def next(self, unix_ms: int, random: int) -> str:
+    def next(self, unix_ms: int) -> str:
         """The id for this time. If the clock has not advanced, it is a little above the last id."""
-        drawn = unix_ms << _RANDOM_BITS | random
         with self._lock:
-            if unix_ms <= self._last >> _RANDOM_BITS:
-                drawn = self._last + 1 + (random & (1 << _COUNTED_BITS) - 1)
-            self._last = drawn
-        return uuid7(drawn >> _RANDOM_BITS, drawn & (1 << _RANDOM_BITS) - 1)
+            if unix_ms > self._unix_ms:
+                self.move_to(unix_ms, int.from_bytes(os.urandom(10)) >> 80 - _RANDOM_BITS)
+            else:
+                if not self._steps:
+                    self._steps.frombytes(os.urandom(_STEPS_BYTES))
+                self._tail += self._steps.pop() + 1
+                if self._tail > _TAIL_MASK:
+                    carry, random = divmod(self._random + self._tail, 1 << _RANDOM_BITS)
+                    self.move_to(self._unix_ms + carry, random)
+            return self._head + self._tail.to_bytes(6).hex()
+
+    def move_to(self, unix_ms: int, random: int) -> None:
+        """Continue from the id with this time and these random bits."""
+        self._unix_ms = unix_ms
+        self._tail = random & _TAIL_MASK
+        self._random = random - self._tail
+        self._head = uuid7(unix_ms, random)[:24]
+        del self._steps[:]
+
+
+def _start_again() -> None:
+    """Give a forked process its own sequence. Otherwise it could repeat the ids of its parent."""
+    global _sequence
+    _sequence = Sequence()
 
 
 _sequence = Sequence()
+if hasattr(os, "register_at_fork"):  # Windows has no fork.
+    os.register_at_fork(after_in_child=_start_again)

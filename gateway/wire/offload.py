@@ -12,7 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import ParamSpec, TypeVar
 
-from quorate.gateway.wire.encoding import Format, draft
+from quorate.gateway.wire.encoding import Format, NotPacked, draft, pack
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -31,6 +31,11 @@ INLINE_BYTES_MAX = 64 << 10  # Larger bodies are decoded and encoded on the thre
 
 async def written(value: object, format_: Format) -> bytes:
     """Encode *value*, which may contain stored payloads."""
+    if format_ is Format.MSGPACK:
+        try:
+            return pack(value)
+        except NotPacked:
+            pass  # Converting the payloads may take long.
     body = draft(value, format_)
     if body.rewritten_bytes <= INLINE_BYTES_MAX:
         return body.filled()

@@ -6,7 +6,6 @@ Both ends of a connection use it. `put` never blocks, so senders should await `w
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Awaitable, Callable
 
 from quorate.gateway.wire.frames import MESSAGE_FRAMES_MAX, message_of
@@ -21,9 +20,9 @@ class Outbox:
     """Packed frames that are not yet passed to the transport."""
 
     def __init__(self) -> None:
-        self._frames: deque[bytes] = deque()
+        self._frames: list[bytes] = []
         self.size = 0  # The size of these frames and of the message being sent.
-        self._filled = asyncio.Event()
+        self._filled: asyncio.Future[None] | None = None  # What `run` awaits while it is idle.
         self._sent = asyncio.Event()
 
     @property
@@ -35,7 +34,11 @@ class Outbox:
         """Send *frame* with the next message."""
         self._frames.append(frame)
         self.size += len(frame)
-        self._filled.set()
+        filled = self._filled
+        if filled is not None:
+            self._filled = None
+            if not filled.cancelled():
+                filled.set_result(None)
 
     async def wait_writable(self) -> None:
         """Wait until the buffer is below its limit."""
@@ -51,22 +54,21 @@ class Outbox:
 
     async def run(self, send: Send) -> None:
         """Send the frames until cancelled, or until *send* raises."""
+        loop = asyncio.get_running_loop()
         while True:
-            await self._filled.wait()
-            self._filled.clear()
-            while self._frames:
-                frames = self._take()
-                await send(message_of(frames))
-                self.size -= sum(map(len, frames))
-                self._sent.set()
+            if not self._frames:
+                self._filled = loop.create_future()
+                await self._filled
+            frames, size = self._take()
+            await send(message_of(frames))
+            self.size -= size
+            self._sent.set()
 
-    def _take(self) -> list[bytes]:
-        """The frames of the next message."""
-        frames: list[bytes] = []
-        size = 0
-        while self._frames and len(frames) < MESSAGE_FRAMES_MAX:
-            size += len(self._frames[0])
-            if frames and size > MESSAGE_BYTES_AIMED:
-                break
-            frames.append(self._frames.popleft())
-        return frames
+    def _take(self) -> tuple[list[bytes], int]:
+        """The frames of the next message, and their size."""
+        frames = self._frames[:MESSAGE_FRAMES_MAX]
+        size = sum(map(len, frames))
+        while size > MESSAGE_BYTES_AIMED and len(frames) > 1:
+            size -= len(frames.pop())
+        del self._frames[: len(frames)]
+        return frames, size

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest.fixture
-def service(replica: Replica) -> Service:
+async def service(replica: Replica) -> Service:
     """The service of the node's gateway."""
     return Service(replica=replica, defaults=SubmitDefaults(), lease_seconds=15)
 

@@ -11,7 +11,7 @@ import pytest
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.new_task import Backoff, Idempotency
 from quorate.cluster.state_machine.queue_commands import PurgeQueue
-from quorate.gateway.schema import requests
+from quorate.gateway.schema import submissions
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import new_id
@@ -23,13 +23,13 @@ PLAIN = SubmitDefaults()
 def key_of(members: dict[str, object], **headers: str) -> Idempotency | None:
     """The key that the state machine receives for a submission."""
     names = {name.replace("_", "-"): value for name, value in headers.items()}
-    return requests.new_task(TASK | members, names, PLAIN, Format.JSON).idempotency
+    return submissions.new_task(TASK | members, names, PLAIN, Format.JSON).idempotency
 
 
 def digest(members: dict[str, object], written_in: Format = Format.JSON) -> bytes:
     """The digest of a submission with a key."""
     body = TASK | members | {"idempotency_key": "k"}
-    new = requests.new_task(body, {}, PLAIN, written_in, rules=3)
+    new = submissions.new_task(body, {}, PLAIN, written_in, rules=3)
     assert new.idempotency is not None
     return new.idempotency.body
 
@@ -37,7 +37,7 @@ def digest(members: dict[str, object], written_in: Format = Format.JSON) -> byte
 def unique(members: dict[str, object], written_in: Format = Format.JSON) -> bytes:
     """The digest of a unique task."""
     body = {"unique": "waiting"} | TASK | members
-    new = requests.new_task(body, {}, PLAIN, written_in, rules=3)
+    new = submissions.new_task(body, {}, PLAIN, written_in, rules=3)
     assert new.extras is not None
     assert new.extras.unique is not None
     return new.extras.unique.digest
@@ -62,8 +62,8 @@ def test_a_member_and_a_header_are_the_same_key() -> None:
 )
 def test_a_header_may_be_in_quotes(header: str, key: str) -> None:
     names = {"Idempotency-Key": header}
-    new = requests.new_task(TASK, names, PLAIN, Format.JSON, rules=3)
-    older = requests.new_task(TASK, names, PLAIN, Format.JSON, rules=2)
+    new = submissions.new_task(TASK, names, PLAIN, Format.JSON, rules=3)
+    older = submissions.new_task(TASK, names, PLAIN, Format.JSON, rules=2)
 
     assert new.idempotency is not None
     assert new.idempotency.key == key
@@ -173,7 +173,7 @@ def test_the_way_it_is_written_makes_no_other_body() -> None:
 
 def test_another_nodes_defaults_make_another_body() -> None:
     elsewhere = SubmitDefaults(max_attempts=9, backoff=Backoff())
-    new = requests.new_task(TASK | {"idempotency_key": "k"}, {}, elsewhere, Format.JSON)
+    new = submissions.new_task(TASK | {"idempotency_key": "k"}, {}, elsewhere, Format.JSON)
 
     assert new.idempotency is not None
     assert new.idempotency.body != digest({})

@@ -9,9 +9,9 @@ import pytest
 
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions
-from quorate.gateway.schema import queries, requests
+from quorate.gateway.schema import queries, requests, submissions
 from quorate.gateway.schema.flow_control import has_flow_control
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
@@ -27,7 +27,7 @@ TASK = {"type": "process", "data": 1}
 def new_task(body: object, **headers: str) -> Any:
     """The task that a JSON submission becomes, with the usual defaults."""
     names = {name.replace("_", "-"): value for name, value in headers.items()}
-    return requests.new_task(body, names, SubmitDefaults(), Format.JSON, rules=3)
+    return submissions.new_task(body, names, SubmitDefaults(), Format.JSON, rules=3)
 
 
 def complaints(call: Callable[[], object]) -> dict[str, str]:
@@ -67,7 +67,7 @@ def test_seconds_become_milliseconds_and_fractions_thousandths() -> None:
 def test_defaults_of_the_node_stand_where_the_submitter_is_silent() -> None:
     standard = SubmitDefaults(max_attempts=9, backoff=Backoff(1, 2_000, 3, 4))
 
-    task = requests.new_task(TASK | {"backoff": {"max": 60}}, {}, standard, Format.JSON)
+    task = submissions.new_task(TASK | {"backoff": {"max": 60}}, {}, standard, Format.JSON)
 
     assert task.kind.policy.max_attempts == 9
     assert task.kind.policy.backoff == Backoff(1, 2_000, 60_000, 4)
@@ -248,9 +248,9 @@ def test_every_mistake_is_told_at_once() -> None:
 
 
 def test_data_is_counted_as_it_is_stored() -> None:
-    largest = "x" * (requests.PAYLOAD_BYTES_MAX - 2)
+    largest = "x" * (PAYLOAD_BYTES_MAX - 2)
 
-    assert len(new_task({"type": "t", "data": largest}).payload) == requests.PAYLOAD_BYTES_MAX
+    assert len(new_task({"type": "t", "data": largest}).payload) == PAYLOAD_BYTES_MAX
     with pytest.raises(Problem, match=r"1,048,577 bytes, the limit is 1,048,576") as raised:
         new_task({"type": "t", "data": largest + "x"})
     assert raised.value.status == 413

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from quorate.gateway.wire.ids import Sequence, new_id, normalized, uuid7
@@ -17,7 +20,7 @@ def test_ids_grow_while_the_clock_stands_or_steps_back() -> None:
     sequence = Sequence()
     moments = [1_000, 1_000, 1_000, 400, 999, 1_000, 1_001]
 
-    ids = [sequence.next(moment, random) for moment, random in zip(moments, [9] * 7, strict=True)]
+    ids = [sequence.next(moment) for moment in moments for _ in range(100)]
 
     assert ids == sorted(ids)
     assert len(set(ids)) == len(ids)
@@ -25,9 +28,26 @@ def test_ids_grow_while_the_clock_stands_or_steps_back() -> None:
 
 def test_ids_grow_past_the_last_random_bits_of_a_millisecond() -> None:
     sequence = Sequence()
-    last = sequence.next(1_000, (1 << 74) - 1)
+    sequence.move_to(1_000, (1 << 74) - 1)
 
-    assert sequence.next(1_000, 0) > last
+    assert sequence.next(1_000) > uuid7(1_000, (1 << 74) - 1)
+
+
+FORKING = """
+import os, time
+from quorate.gateway.wire.ids import new_id
+time.time_ns = lambda: 10**18
+new_id(), new_id()
+if os.fork():
+    os.wait()
+print(new_id())
+"""
+
+
+def test_a_forked_process_makes_other_ids_than_its_parent_in_the_same_millisecond() -> None:
+    of_child, of_parent = subprocess.check_output([sys.executable, "-c", FORKING]).split()
+
+    assert of_child != of_parent
 
 
 def test_every_id_is_a_version_7_uuid() -> None:

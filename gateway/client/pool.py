@@ -1,0 +1,90 @@
+"""The connections of a client to the nodes. `failover.py` decides which node gets a call."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+
+from quorate.gateway.client.connection import Connection
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.wire.frames import Pushed
+
+OnLeaving = Callable[[str], None]
+
+
+class Connections:
+    """One connection to each node, opened by the first call to it and reopened when needed."""
+
+    def __init__(self, on_leaving: OnLeaving, credentials: Credentials) -> None:
+        self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
+        self._credentials = credentials
+        self._opened: dict[str, asyncio.Task[Connection]] = {}
+        # Connections to stopping nodes: they get no new calls, but still receive responses.
+        self.leaving: set[Connection] = set()
+        self._closing: set[asyncio.Task[None]] = set()
+
+    async def close(self) -> None:
+        """Close all connections. A later call opens new ones."""
+        opened, self._opened = self._opened, {}
+        pending = [opening for opening in opened.values() if not opening.done()]
+        for opening in pending:
+            opening.cancel()
+        await asyncio.gather(*pending, return_exceptions=True)
+        # A connection that has ended may belong to a closed event loop, so it is not touched.
+        open_ = [opening.result() for opening in opened.values() if not _has_ended(opening)]
+        for connection in (*open_, *self.leaving):
+            self._close_soon(connection)
+        self.leaving.clear()
+        await asyncio.gather(*self._closing)
+
+    def get(self, url: str) -> Connection | None:
+        """The open connection to a node, or None."""
+        opening = self._opened.get(url)
+        if opening is None or not opening.done() or _has_ended(opening):
+            return None
+        return opening.result()
+
+    async def open(self, url: str) -> Connection:
+        """Return the open connection, or open one. Concurrent callers share the same attempt."""
+        opening = self._opened.get(url)
+        if opening is None or _has_ended(opening):
+            # The connection outlives this call, so it does not belong to the call's trace.
+            opening = asyncio.create_task(self._open(url), context=Context())
+            # `_has_ended` also reads the exception. asyncio may log exceptions that nothing reads.
+            opening.add_done_callback(_has_ended)
+            self._opened[url] = opening
+        return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
+
+    async def _open(self, url: str) -> Connection:
+        return await Connection.open(
+            url,
+            on_pushed=lambda pushed: self._on_pushed(url, pushed),
+            credentials=self._credentials,
+        )
+
+    def _on_pushed(self, url: str, pushed: Pushed) -> None:
+        opening = self._opened.get(url)
+        if pushed.kind != "leaving" or opening is None or not opening.done():
+            return  # If the connection is still opening, the node refuses its first call.
+        connection = self._opened.pop(url).result()
+        self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
+        self.close_if_idle(connection)
+        self._on_leaving(url)
+
+    def close_if_idle(self, connection: Connection) -> None:
+        """Close a stopping node's connection after the last response: the node waits for this."""
+        if connection in self.leaving and (connection.is_idle or connection.closed.is_set()):
+            self.leaving.discard(connection)
+            self._close_soon(connection)
+
+    def _close_soon(self, connection: Connection) -> None:
+        closing = asyncio.create_task(connection.close())
+        self._closing.add(closing)
+        closing.add_done_callback(self._closing.discard)
+
+
+def _has_ended(opening: asyncio.Task[Connection]) -> bool:
+    if not opening.done():
+        return False
+    return opening.cancelled() or bool(opening.exception()) or opening.result().closed.is_set()

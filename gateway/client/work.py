@@ -1,0 +1,88 @@
+"""The client's methods for workers: register, lease tasks, and report their outcomes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TypedDict, Unpack
+
+from quorate.gateway.client.calls import Calls
+from quorate.gateway.client.errors import WorkerUnknown
+from quorate.gateway.client.failover import Object
+from quorate.gateway.wire.ids import new_id
+
+
+class WorkerSession(TypedDict, total=False):
+    """How a worker describes itself when it registers."""
+
+    name: str
+    queues: Sequence[str]
+    types: Sequence[str]  # Default: all types.
+    tags: Sequence[str]
+    slots: int
+    code_version: str
+
+
+class Work(Calls):
+    """Operations for programs that implement their own worker instead of using `quorate.Worker`."""
+
+    async def register(self, **session: Unpack[WorkerSession]) -> Object:
+        """Register a worker, described by its name, queues, types, tags and slots."""
+        return await self.call("register", {"id": new_id(), **session})
+
+    async def lease(self, worker_id: str, *, slots: int = 1, wait: float = 0) -> list[Object]:
+        """Lease up to *slots* tasks. Waits up to *wait* seconds, and may return none."""
+        body = {"id": worker_id, "max": slots, "request_id": new_id()}
+        leased: list[Object] = (await self.call("lease", body, wait=wait))["tasks"]
+        return leased
+
+    async def heartbeat(
+        self, worker_id: str, lease_tokens: Iterable[int], *, blocked_slots: int = 0
+    ) -> Object:
+        """Renew the session and the given leases. Returns lost leases and the tasks to cancel.
+
+        *blocked_slots* is the number of slots whose handlers do not stop. These slots get no new
+        tasks.
+        """
+        body: dict[str, object] = {"id": worker_id, "lease_tokens": list(lease_tokens)}
+        if blocked_slots:
+            body["blocked_slots"] = blocked_slots
+        return await self.call("heartbeat", body)
+
+    async def complete(self, task_id: str, lease_token: int, result: object = None) -> Object:
+        """Report the result of a task."""
+        body = {"id": task_id, "lease_token": lease_token, "result": result}
+        return await self.call("complete", body)
+
+    async def fail(
+        self,
+        task_id: str,
+        lease_token: int,
+        error: str,
+        *,
+        retry: bool = True,
+        exception: Mapping[str, object] | None = None,
+    ) -> Object:
+        """Report that a task failed. With *retry* false, it is not tried again.
+
+        *exception* is shown with the task; it may have a `type`, a `traceback` and `attributes`.
+        """
+        body = {"id": task_id, "lease_token": lease_token, "error": error, "retry": retry}
+        if exception is not None:
+            body["exception"] = exception
+        return await self.call("fail", body)
+
+    async def release(self, task_id: str, lease_token: int) -> Object:
+        """Return an unfinished task to its queue. This does not count as an attempt."""
+        return await self.call("release", {"id": task_id, "lease_token": lease_token})
+
+    async def progress(self, task_id: str, lease_token: int, progress: object) -> Object:
+        """Report the progress of a running task."""
+        body = {"id": task_id, "lease_token": lease_token, "progress": progress}
+        return await self.call("progress", body)
+
+    async def leave(self, worker_id: str) -> None:
+        """Deregister the worker. Does nothing if its session has already ended."""
+        try:
+            await self.call("leave", {"id": worker_id})
+        except WorkerUnknown:
+            return
