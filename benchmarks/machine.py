@@ -20,7 +20,7 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from typing import Any
 
-from benchmarks.machine_measures import measure_flow_control, measure_million, measure_speed
+from benchmarks.machine_parts.measures import measure_flow_control, measure_million, measure_speed
 from benchmarks.results import Results, say
 from quorate.cluster import compiled, state_machine
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.machine_driver import ENTRY_COMMANDS, PAYLOAD_BYTES, Driver, FlowDriver
+from benchmarks.machine_parts.driver import ENTRY_COMMANDS, PAYLOAD_BYTES, Driver, FlowDriver
 from benchmarks.results import Result, Results, say
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Tick
