@@ -40,7 +40,7 @@ class Processes(ExitStack):
         *,
         stop_with: signal.Signals = signal.SIGKILL,
     ) -> int:
-        """Start *command* in a new process group, and return its process id."""
+        """Start *command* in a new session, like a service, and return its process id."""
         log = self.directory / f"{name}.log"
         variables = {**os.environ, "PYTHONPATH": BENCHMARKS, **(environment or {})}
         with log.open("wb") as output:
@@ -51,8 +51,7 @@ class Processes(ExitStack):
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                # Not a new session: Linux may apply priorities only within each session.
-                process_group=0,
+                start_new_session=True,
             )
         self._logs[process] = log
         self.callback(_stop, process, stop_with)

@@ -1,0 +1,90 @@
+"""A work queue of NATS JetStream, in files, with three replicas. As a program: its worker."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+import nats
+from comparison import task_log
+from comparison.processes import HOST
+from nats.js import api
+
+NAME = "tasks"  # The name of the stream, of its subject and of its consumer.
+FETCH = 100
+TRIES = 100
+STREAM = api.StreamConfig(
+    name=NAME,
+    subjects=[NAME],
+    retention=api.RetentionPolicy.WORK_QUEUE,
+    storage=api.StorageType.FILE,
+    num_replicas=3,
+)
+CONSUMER = api.ConsumerConfig(
+    durable_name=NAME, ack_policy=api.AckPolicy.EXPLICIT, max_ack_pending=20_000
+)
+
+T = TypeVar("T")
+
+
+class Queue:
+    """Implements `workloads.Queue`."""
+
+    def __init__(self, ports: Sequence[int]) -> None:
+        self._ports = list(ports)
+
+    async def open(self) -> None:
+        async with await nats.connect(f"nats://{HOST}:{self._ports[0]}") as connection:
+            streams = connection.jetstream(timeout=0.5)
+            await _after_election(lambda: streams.add_stream(STREAM))
+            await _after_election(lambda: streams.add_consumer(NAME, CONSUMER))
+            stream = await _after_election(lambda: streams.stream_info(NAME))
+        self._ports.sort(key=lambda port: str(port) != stream.cluster.leader)
+        self._connection = await nats.connect(f"nats://{HOST}:{self._ports[0]}")
+        self._streams = self._connection.jetstream(timeout=30)
+
+    async def close(self) -> None:
+        await self._connection.close()
+
+    async def submit(self, number: int) -> None:
+        await self._streams.publish(NAME, task_log.message(number))
+
+    async def submit_batch(self, numbers: range) -> None:
+        await asyncio.gather(*map(self.submit, numbers))
+
+    submit_alone = submit
+    fill = submit_batch
+
+    async def purge(self) -> None:
+        await self._streams.purge_stream(NAME)
+
+    def worker_command(self, number: int, workload: str) -> list[object]:
+        # A fetch of many messages waits for more of them, which would delay a single task.
+        fetch = 1 if workload == "start" else FETCH
+        return [sys.executable, "-m", __name__, self._ports[number], fetch]
+
+
+async def work(port: int, fetch: int) -> None:
+    connection = await nats.connect(f"nats://{HOST}:{port}")
+    subscription = await connection.jetstream().pull_subscribe(NAME, durable=NAME, stream=NAME)
+    while True:
+        with suppress(TimeoutError):
+            for message in await subscription.fetch(fetch):
+                task_log.run_message(message.data)
+                await message.ack()
+
+
+async def _after_election(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeat *request*, which fails until the nodes have elected a leader."""
+    for _ in range(TRIES - 1):
+        with suppress(nats.errors.Error):
+            return await request()
+        await asyncio.sleep(0.2)
+    return await request()
+
+
+if __name__ == "__main__":
+    asyncio.run(work(int(sys.argv[1]), int(sys.argv[2])))

@@ -1,0 +1,55 @@
+"""The benchmarks that compare Quorate with other systems and versions. No speed is checked."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.comparison import report
+
+BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
+
+
+def run(program: str, *options: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, str(BENCHMARKS / program), *options]
+    return subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+
+
+def test_targets_compare_the_medians_of_the_systems_that_were_measured() -> None:
+    rounds = {
+        "quorate": {
+            "drain_default": [{"value": 100}, {"value": 900}, {"value": 700}],
+            "start": [{"value": 3}],
+        },
+        "rabbitmq": {"drain": [{"value": 200}], "start": [{"value": 2}]},
+    }
+
+    targets = report.summarize(rounds)["targets"]
+
+    assert [(target["value"], target["met"]) for target in targets] == [(3.5, True), (1.5, False)]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+def test_every_column_of_quorate_is_measured() -> None:
+    done = run("peers.py", "--quick", "--systems", "quorate")
+
+    assert done.stdout, done.stderr
+    name, *cells = done.stdout.splitlines()[2].strip("| ").split(" | ")
+    assert name == "Quorate"
+    assert len(cells) == len(report.COLUMNS)
+    assert "-" not in cells
+
+
+@pytest.mark.slow
+def test_the_path_of_a_task_passes_follower_leader_and_worker() -> None:
+    done = run("path.py", "--list")
+
+    assert done.returncode == 0, done.stderr
+    *visits, counts = done.stdout.splitlines()
+    assert {visit.split()[0] for visit in visits} == {"follower", "leader", "worker"}
+    assert json.loads(counts)["returns"] == sum(" <- " in visit for visit in visits)
