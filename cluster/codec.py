@@ -87,6 +87,7 @@ OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
     (34, flow_commands.DeleteLimit),
     (35, commands.Signed),
     (36, commands.NoteChange),
+    (37, commands.CompleteBatch),
 )
 
 

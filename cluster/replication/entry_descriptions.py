@@ -99,4 +99,4 @@ def _shown(value: Any) -> Any:
         return f"{value[:STRING_CHARACTERS_MAX]}… {len(value)} characters"
     if isinstance(value, Policy):
         return value._asdict() | {"backoff": value.backoff._asdict()}
-    return list(value) if isinstance(value, tuple) else value
+    return [_shown(each) for each in value] if isinstance(value, tuple) else value

@@ -133,6 +133,9 @@ class Offer(Command[Offered | Refused]):
     An offer with an older epoch changes nothing. An offer with the current epoch returns the leases
     that were already granted under this epoch. If *slots* is higher than the number with which the
     worker registered, the registered number applies.
+
+    *ahead* has pairs of a type and a number. The worker accepts a task of such a type without a
+    free slot, while it holds fewer than that number of tasks beyond its slots.
     """
 
     op: ClassVar[str] = "offer"
@@ -141,6 +144,7 @@ class Offer(Command[Offered | Refused]):
     slots: int
     is_standing: bool
     namespace: str = DEFAULT_NAMESPACE
+    ahead: tuple[tuple[str, int], ...] = field(default=(), metadata={"since": 3})
 
 
 class Renewed(NamedTuple):
@@ -216,6 +220,22 @@ class Complete(Command[Accepted | Refused]):
     task_id: str
     lease_token: int
     result: bytes
+    content_type: str = UNKNOWN_CONTENT_TYPE
+    namespace: str = DEFAULT_NAMESPACE
+
+
+class BatchCompleted(NamedTuple):
+    """The lease tokens of the results that were refused. All other results were accepted."""
+
+    refused: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CompleteBatch(Command[BatchCompleted]):
+    """Do the same as a `Complete` for each result. Since version 3 of the rules."""
+
+    op: ClassVar[str] = "complete_batch"
+    results: tuple[tuple[str, int, bytes], ...]  # Task id, lease token and result.
     content_type: str = UNKNOWN_CONTENT_TYPE
     namespace: str = DEFAULT_NAMESPACE
 

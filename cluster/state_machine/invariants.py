@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.schedules import invariants as schedule_invariants
 from quorate.cluster.state_machine.scheduling import invariants as scheduling_invariants
 from quorate.cluster.state_machine.scheduling import workers
+from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.cluster.state_machine.state import State, by_number, by_timeout
 from quorate.cluster.state_machine.tasks import leases, outcomes, suspects, transitions
 
@@ -131,10 +132,11 @@ def _workers(state: State) -> Iterator[str]:
     """The free slots of each worker match its newest offer."""
     for worker in _all_workers(state):
         free = worker.slots - len(worker.leases)
-        if free < 0 or worker.slots > SLOTS_MAX:
+        held_max = SLOTS_MAX if state.machine_version >= AHEAD_FROM else worker.slots
+        if len(worker.leases) > held_max or worker.slots > SLOTS_MAX:
             yield (
                 f"worker {worker.id} holds {len(worker.leases)} tasks in {worker.slots} slots; "
-                f"a worker has at most {SLOTS_MAX} slots, and no more tasks than slots"
+                f"a worker has at most {SLOTS_MAX} slots, and this one at most {held_max} tasks"
             )
         if worker.status is not WorkerStatus.ACTIVE and worker.free_slots:
             yield f"worker {worker.id} is {worker.status}, but offers {worker.free_slots} slots"

@@ -176,6 +176,8 @@ class StateMachine:
             if fresh:
                 scheduler.match(state)
         timers.run_timers(state)
+        if state.groups.reporting:
+            scheduler.lease_ahead(state)
         state.ring.extend(state.events)
         return Applied(tuple(replies), tuple(state.events))
 
@@ -237,6 +239,7 @@ _COMMANDS: Mapping[type[Command[Any]], Callable[[State, Any], Any]] = MappingPro
         commands.Drain: workers.drain,
         commands.Leave: workers.leave,
         commands.Complete: outcomes.complete,
+        commands.CompleteBatch: outcomes.complete_batch,
         commands.Fail: outcomes.fail,
         commands.Release: outcomes.release,
         commands.Report: outcomes.report,

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.tasks.durations import TypeDurations
 
 SLOTS_MAX = 1_000  # The limit for a worker, so that one log entry can handle all its tasks.
+AHEAD_TYPES_MAX = 100  # How many types a worker may ask to lease ahead.
 PAYLOAD_BYTES_MAX = 1 << 20  # Limit for a payload, a result, an error or a progress report.
 DELIVERIES_KILLED_MAX = 3  # A task fails when this many of its workers in a row were lost.
 
@@ -274,6 +275,7 @@ class Worker:
     blocked_slots: int = 0  # How many slots cannot take tasks, according to the last heartbeat.
     code_version: str | None = None  # The version of the user's program, if the worker states it.
     attempts_failed: int = 0  # Failed attempts; `tasks_processed` includes them.
+    ahead: tuple[tuple[str, int], ...] = ()  # As stated in the newest offer: see `Offer`.
     # Sort key in its worker group while it has free slots.
     seat: tuple[int, int, int] | None = None
 

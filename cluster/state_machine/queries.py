@@ -100,6 +100,7 @@ class WorkerView(NamedTuple):
     blocked_slots: int
     code_version: str | None
     attempts_failed: int
+    leased_ahead: int = 0  # How many further tasks it holds, which wait for a slot.
 
     @property
     def current_tasks(self) -> tuple[str, ...]:

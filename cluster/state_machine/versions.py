@@ -27,6 +27,8 @@ Version 3:
 - Schedules submit tasks (`schedules/`).
 - The state counts how long tasks of each type wait and run (`durations.py`).
 - Tasks can have keys, tenants and limits, and can be unique (`flow_control/`).
+- Short tasks are leased ahead to workers that ask for it (`scheduler.lease_ahead`).
+- One command accepts many results (`outcomes.complete_batch`).
 - Events say who caused them by a manual action (`commands.Signed`).
 """
 

@@ -193,6 +193,7 @@ def _running(state: State, task: Task) -> RunningTask:
 
 def _worker(state: State, worker: Worker) -> WorkerView:
     tasks = state.space(worker.namespace).tasks
+    running = list(islice(worker.leases.values(), worker.slots))
     return WorkerView(
         id=worker.id,
         name=worker.name,
@@ -201,7 +202,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         tags=worker.tags,
         types=worker.types,
         slots=worker.slots,
-        running=tuple([_running(state, tasks[task_id]) for task_id in worker.leases.values()]),
+        running=tuple([_running(state, tasks[task_id]) for task_id in running]),
         tasks_processed=worker.tasks_processed,
         started_at_ms=calendar.date_ms(state, worker.started_at_ms),
         last_heartbeat_ms=calendar.date_ms(state, worker.last_heartbeat_ms),
@@ -210,6 +211,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         blocked_slots=worker.blocked_slots,
         code_version=worker.code_version,
         attempts_failed=worker.attempts_failed,
+        leased_ahead=len(worker.leases) - len(running),
     )
 
 

@@ -59,6 +59,9 @@ async def check_command(replica: Replica, caller: Caller, command: Command[Any])
         case commands.Register(queues=queues):
             for queue in queues:
                 caller.check_queue(queue)
+        case commands.CompleteBatch(results=results):
+            for task_id, _, _ in results:
+                await check_task(replica, caller, task_id)
         case queue_commands.ActOnTasks(filter=wanted):
             caller.check_queue(wanted.queue)
         case schedule_commands.PutSchedule(name=name, definition=definition):

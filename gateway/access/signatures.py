@@ -15,7 +15,7 @@ R = TypeVar("R")
 # These commands are not signed: they are frequent, and their events already name the worker.
 _OF_WORKERS = (
     *(commands.Register, commands.Offer, commands.Heartbeat, commands.Leave),
-    *(commands.Complete, commands.Fail, commands.Release, commands.Report),
+    *(commands.Complete, commands.CompleteBatch, commands.Fail, commands.Release, commands.Report),
 )
 
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import Drain, Leave
+from quorate.cluster.state_machine.commands import CompleteBatch, Drain, Leave
 from quorate.cluster.state_machine.queries import GetWorker, WorkerProgress
+from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.callers import is_for_all_queues
-from quorate.gateway.schema import queries, requests, serializers
+from quorate.gateway.schema import queries, requests, serializers, worker_bodies
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import turns
-from quorate.gateway.server.calls import Call, Reply
+from quorate.gateway.server.calls import Body, Call, Reply
 
 HEARTBEATS_PER_LEASE = 3  # Two heartbeats in a row may be lost before the lease expires.
 
@@ -84,6 +85,21 @@ async def heartbeat(call: Call) -> Reply:
     renewed = committed.reply
     orders = {"cancel": list(renewed.cancel), "lost": list(renewed.lost), "drain": renewed.drain}
     return Reply(orders, headers=write_headers(committed))
+
+
+async def complete_batch(call: Call) -> Reply:
+    """Store the results of several tasks. Only the WebSocket has this call."""
+    queries.nothing(call.query)
+    command = await call.parse(_batch)
+    await call.service.check_rules(BATCHES_FROM, "complete_batch")
+    committed = await call.service.propose(command)
+    return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))
+
+
+def _batch(body: Body) -> CompleteBatch:
+    members = worker_bodies.COMPLETIONS.read(body.value)
+    members.close()
+    return CompleteBatch(members[worker_bodies.RESULTS], body.written_in.value)
 
 
 async def drain(call: Call) -> Reply:

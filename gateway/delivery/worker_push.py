@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.queries import (
     WorkerLeases,
     WorkerProgress,
 )
+from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.outcomes import accepted
@@ -261,7 +262,8 @@ class Sessions:
     ) -> int:
         """Assign the worker to this node and commit its offer, in one batch."""
         epoch = offering.epoch << 1
-        offer = Offer(worker_id, epoch, offering.slots, is_standing=True)
+        ahead = offering.ahead if self._replica.machine.version >= AHEAD_FROM else ()
+        offer = Offer(worker_id, epoch, offering.slots, is_standing=True, ahead=ahead)
         if tokens is None:
             index = await self._propose(offer)
         else:

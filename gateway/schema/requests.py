@@ -55,6 +55,7 @@ class Offering(NamedTuple):
     epoch: int
     slots: int
     lease_tokens: tuple[int, ...] | None  # None: it holds all leases sent on this connection.
+    ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
 
 
 def register(body: object, standard: SubmitDefaults, *, node: str, rules: int = 0) -> Registration:
@@ -97,8 +98,9 @@ def offering(body: object) -> Offering:
     """A worker's offer over `/connect`."""
     members = worker_bodies.OFFER.read(body)
     members.close()
+    ahead = tuple((members.get(worker_bodies.AHEAD, None) or {}).items())
     return Offering(
-        members[worker_bodies.EPOCH], members[worker_bodies.OFFERED_SLOTS], _held(members)
+        members[worker_bodies.EPOCH], members[worker_bodies.OFFERED_SLOTS], _held(members), ahead
     )
 
 

@@ -297,6 +297,7 @@ WORKER = Answer(
         blocked_slots=COUNT,
         current_tasks=list_of(ID),
         running=list_of(object_of(id=ID, type=TEXT, started_at=or_null(TIME))),
+        leased_ahead={**COUNT, "description": "Number of tasks that wait in it for a slot."},
         tasks_processed=COUNT,
         attempts_failed={
             **COUNT,

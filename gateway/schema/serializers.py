@@ -103,6 +103,7 @@ def worker(view: WorkerView) -> dict[str, object]:
             {"id": id_, "type": type_, "started_at": timestamps.written(started_at_ms)}
             for id_, type_, started_at_ms in view.running
         ],
+        "leased_ahead": view.leased_ahead,
         "tasks_processed": view.tasks_processed,
         "attempts_failed": view.attempts_failed,
         "code_version": view.code_version,

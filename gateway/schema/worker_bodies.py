@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import SLOTS_MAX
+import msgpack
+
+from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.fields import Field, Shape
@@ -116,7 +118,14 @@ OFFERED_SLOTS = Field(
     ),
     is_required=True,
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD)
+AHEAD = Field(
+    "ahead",
+    field_types.object_of(
+        check_type, field_types.integer(1, SLOTS_MAX), entries_max=AHEAD_TYPES_MAX
+    ),
+    "By task type: how many tasks the worker accepts beyond its slots.",
+)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD)
 
 # What a worker reports about an attempt.
 
@@ -158,3 +167,32 @@ EXCEPTION = Field(
 FAILURE = Shape("Failure", LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION)
 HAND_BACK = Shape("HandBack", LEASE_TOKEN)
 REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
+
+
+def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
+    """The items of a batch, with their results packed."""
+    if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
+        given = f"{len(value)} items" if type(value) is list else f"{value!r:.64}"
+        raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
+    read_id, read_token, pack = field_types.uuid.read, check_token.read, msgpack.Packer().pack
+    items: list[tuple[str, int, bytes]] = []
+    for item in value:
+        if type(item) is not list or len(item) != 3:
+            said = f"must be a list of task id, lease token and result, not {item!r:.64}"
+            raise field_types.Invalid((f"[{len(items)}]", said))
+        try:
+            items.append((read_id(item[0]), read_token(item[1]), pack(item[2])))
+        except field_types.Invalid as error:
+            raise field_types.Invalid((f"[{len(items)}]", error.errors[0][1])) from None
+    size = sum([len(result) for _, _, result in items])
+    if size > PAYLOAD_BYTES_MAX:
+        raise field_types.refused(f"have {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
+    return tuple(items)
+
+
+RESULTS = Field(
+    *("results", field_types.Check(_results, {"type": "array"})),
+    "For each task a list of its id, its lease token and its result.",
+    is_required=True,
+)
+COMPLETIONS = Shape("Completions", RESULTS)

@@ -44,6 +44,15 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     help="Number of tasks to run at once.",
 )
 @option(
+    "--lease-ahead",
+    variable="QUORATE_LEASE_AHEAD",
+    type=bool,
+    metavar="on|off",
+    default="on",
+    show_default=True,
+    help="Let up to 50 ms of short tasks wait in the worker for a slot.",
+)
+@option(
     "--queues",
     variable="QUORATE_QUEUES",
     help="Queues to serve, comma-separated; by default, `default` and the queues of the handlers.",

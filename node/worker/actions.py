@@ -46,3 +46,19 @@ class MoveOn(NamedTuple):
 
 
 Action = Ask | Start | Stop | Joined | MoveOn
+
+
+class Calls:
+    """The actions that the worker has not taken yet, and the connection that calls are for."""
+
+    def __init__(self) -> None:
+        self.actions: list[Action] = []
+        self.connection = 0
+        self.is_connected = False
+
+    def ask(
+        self, name: str, body: Object, token: int | None = None, *, after_seconds: float = NOW
+    ) -> None:
+        """Add a call, unless there is no connection."""
+        if self.is_connected:
+            self.actions.append(Ask(name, body, after_seconds, token, self.connection))

@@ -28,7 +28,7 @@ from quorate.node.worker.outcomes import (
     unspeakable,
 )
 from quorate.node.worker.process_pool import Processes
-from quorate.node.worker.tasks import Handler, kept
+from quorate.node.worker.tasks import Handler, kept, kept_with_size
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 # How many times workers try to start a task whose data no program has checked. These tries take
@@ -231,7 +231,7 @@ _PROGRESS_LOCK = threading.Lock()  # All runs share it, because each holds it on
 
 def _completed(result: Any) -> Outcome:
     try:
-        return Completed(kept(result))
+        return Completed(*kept_with_size(result))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return unspeakable(error)
 

@@ -1,34 +1,72 @@
-"""The leases that a worker holds, and what it has to report about their tasks."""
+"""The leases that a worker holds, from their arrival until their outcome is reported.
+
+This part of the session does no I/O: it only adds actions. A lease has at most one call in
+progress, which keeps its reports in order.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+import logging
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum, auto
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
-from quorate.node.worker.outcomes import Outcome
+from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
+from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
+from quorate.node.worker.outcomes import Completed, Outcome, unspeakable
+
+log = logging.getLogger(__name__)
+
+# After more internal errors than this, a report is not repeated: it probably causes the errors.
+FAILURES_MAX: Final = 10
+BATCH_RESULTS_MAX: Final = 256
+BATCHED_BYTES_MAX: Final = 2 << 10  # A larger result gets a call of its own.
 
 
 class Hold(Enum):
     """The state of a lease that the worker holds."""
 
+    WAITING = auto()  # All slots are in use.
     RUNNING = auto()
-    REPORTING = auto()  # The handler has finished. Its outcome must reach the cluster.
+    REPORTING = auto()  # The task's outcome, or its return, must reach the cluster.
     LOST = auto()  # The cluster revoked the lease. The handler is stopping; its outcome is ignored.
 
 
-@dataclass(slots=True)
+# These names are faster to look up than the attributes of an `Enum`.
+WAITING: Final = Hold.WAITING
+RUNNING: Final = Hold.RUNNING
+REPORTING: Final = Hold.REPORTING
+LOST: Final = Hold.LOST
+
+
 class HeldLease:
     """A lease, and what has to be reported about its task."""
 
-    task_id: str
-    hold: Hold = Hold.RUNNING
-    outcome: Outcome | None = None
-    progress: tuple[Any] | None = None  # The latest progress, until the cluster confirms it.
-    sent: tuple[Any] | None = None  # The progress in the current call.
-    is_reporting: bool = False  # True while a call about this lease waits for its response.
-    failures: int = 0  # How many times nodes answered this report with an internal error.
+    __slots__ = (
+        "failures",
+        "hold",
+        "is_reporting",
+        "lease",
+        "outcome",
+        "progress",
+        "sent",
+        "since",
+        "task_id",
+        "token",
+    )
+
+    def __init__(self, lease: Object, now: float) -> None:
+        self.lease = lease
+        self.token: int = lease["lease_token"]
+        self.task_id: str = lease["id"]
+        self.hold = WAITING
+        self.since = now  # When it arrived, or when its handler started.
+        self.outcome: Outcome | None = None  # Stays None if the task is returned without a run.
+        self.progress: tuple[Any] | None = None  # The latest progress, until it is confirmed.
+        self.sent: tuple[Any] | None = None  # The progress in the current call.
+        self.is_reporting = False  # True while a report waits for its batch or its response.
+        self.failures = 0  # How many times nodes answered this report with an internal error.
 
 
 class Tokens(Protocol):
@@ -42,12 +80,22 @@ class Tokens(Protocol):
 
 
 class HeldLeases:
-    """All leases of one worker, by token."""
+    """All leases of one worker. At most *slots* of them run; the others wait in their order."""
 
-    def __init__(self) -> None:
-        self.renewed: Tokens = set()  # The leases that heartbeats renew.
+    def __init__(self, slots: int, calls: Calls, clock: Callable[[], float], ahead: Ahead) -> None:
+        # The leases that heartbeats renew. Waiting leases are left out, so that the cluster takes
+        # them back if a handler blocks the whole worker.
+        self.renewed: Tokens = set()
+        self.waiting: OrderedDict[int, HeldLease] = OrderedDict()
+        self.is_draining = False
+        self.takes_batches = False  # Whether the connected node knows `complete_batch`.
+        self._free_slots = slots
+        self._calls = calls
+        self._clock = clock
+        self._ahead = ahead
         self._by_token: dict[int, HeldLease] = {}
-        self._tokens_by_task: dict[str, int] = {}  # Lost leases are left out.
+        self._results: list[tuple[str, int, Any]] = []  # For the next batch.
+        self._batches = 0  # How many batches wait for their response.
 
     def __len__(self) -> int:
         return len(self._by_token)
@@ -55,50 +103,217 @@ class HeldLeases:
     def __iter__(self) -> Iterator[int]:
         return iter(tuple(self._by_token))
 
-    def __contains__(self, token: int | None) -> bool:
-        return token in self._by_token
-
-    def __getitem__(self, token: int) -> HeldLease:
-        return self._by_token[token]
-
-    def get(self, token: int | None) -> HeldLease | None:
-        """The lease, if the worker holds it."""
-        return None if token is None else self._by_token.get(token)
-
-    def running(self, token: int | None) -> HeldLease | None:
-        """The lease, if its handler runs and it is not lost."""
-        held = self.get(token)
-        return held if held is not None and held.hold is Hold.RUNNING else None
-
-    def token_of(self, task_id: str) -> int | None:
-        """The token of the lease of a task, unless it is lost."""
-        return self._tokens_by_task.get(task_id)
-
     def with_hold(self, *holds: Hold) -> tuple[int, ...]:
         """The tokens of the leases that are in one of these states."""
-        return tuple(token for token, held in self._by_token.items() if held.hold in holds)
+        return tuple([token for token, held in self._by_token.items() if held.hold in holds])
 
-    def add(self, token: int, task_id: str) -> None:
-        """Hold a new lease."""
-        self._by_token[token] = HeldLease(task_id)
-        self._tokens_by_task[task_id] = token
-        self.renewed.add(token)
+    # Starting and stopping.
+
+    def accept(self, leases: Iterable[Object]) -> None:
+        """Hold new leases, and start as many as slots are free."""
+        now = self._clock()
+        for lease in leases:
+            held = HeldLease(lease, now)
+            if held.token in self._by_token:
+                continue  # It was delivered twice.
+            if self.is_draining:
+                self._calls.ask("release", {"id": held.task_id, "lease_token": held.token})
+                continue
+            self._by_token[held.token] = held
+            if self._free_slots:
+                self._start(held, now)
+            else:
+                self.waiting[held.token] = held
+            if lease["cancel_requested"]:
+                self._cancel(held)
+
+    def finish(self, token: int, outcome: Outcome) -> bool:
+        """Report the outcome of a run, and start the next task. False if the lease was lost."""
+        held = self._by_token[token]
+        now = self._clock()
+        self._free_slots += 1
+        self._ahead.measure(held.lease["type"], now - held.since)
+        is_valid = held.hold is not LOST
+        if is_valid:
+            held.hold = REPORTING
+            held.outcome = outcome
+            self._report(held, may_batch=self.takes_batches)
+        else:
+            self._remove(token)
+        if self.waiting and self.return_overdue(now):
+            self._start(self.waiting.popitem(last=False)[1], now)
+        return is_valid
+
+    def return_overdue(self, now: float) -> float:
+        """Return all waiting tasks to the cluster if the first has waited too long.
+
+        The result is how many more seconds the first task may wait, or 0 if no task waits now.
+        """
+        if not self.waiting:
+            return 0.0
+        seconds = next(iter(self.waiting.values())).since + WAIT_SECONDS_MAX - now
+        if seconds > 0:
+            return seconds
+        self._ahead.forget()
+        self.return_waiting()
+        return 0.0
+
+    def return_waiting(self) -> None:
+        """Return all tasks that have not started. This does not count as an attempt."""
+        for held in list(self.waiting.values()):
+            self._return(held)
+
+    def cancel(self, task_ids: frozenset[str]) -> None:
+        """Stop these tasks if they run, and return them if they wait."""
+        for held in self._by_token.values():
+            if held.task_id in task_ids:
+                self._cancel(held)
 
     def lose(self, tokens: Iterable[int]) -> tuple[int, ...]:
-        """Mark each of these leases as lost if its handler is running. Returns the lost tokens."""
-        lost = tuple(token for token in tokens if self.running(token) is not None)
-        for token in lost:
-            self._by_token[token].hold = Hold.LOST
-            self._forget_task(token)
-        return lost
+        """Drop the waiting tasks of these leases, and stop the running ones.
 
-    def remove(self, token: int) -> None:
-        """Stop holding a lease."""
-        self._forget_task(token)
+        Returns the tokens of the running ones. If the outcome of a lease is being reported, the
+        lease is kept until that report is answered.
+        """
+        stopped = []
+        for token in tokens:
+            held = self._by_token.get(token)
+            if self.waiting.pop(token, None) is not None:
+                self._remove(token)
+            elif held is not None and held.hold is RUNNING:
+                held.hold = LOST
+                self.renewed.discard(token)
+                self._calls.actions.append(Stop(token))
+                stopped.append(token)
+        return tuple(stopped)
+
+    def _start(self, held: HeldLease, now: float) -> None:
+        self._free_slots -= 1
+        held.hold = RUNNING
+        held.since = now
+        self.renewed.add(held.token)
+        self._calls.actions.append(Start(held.lease))
+
+    def _cancel(self, held: HeldLease) -> None:
+        if held.hold is RUNNING:
+            self._calls.actions.append(Stop(held.token))
+        elif held.hold is WAITING:
+            self._return(held)  # The cluster then ends the task as cancelled.
+
+    def _return(self, held: HeldLease) -> None:
+        del self.waiting[held.token]
+        held.hold = REPORTING
+        self.renewed.add(held.token)
+        self._report(held)
+
+    def _remove(self, token: int) -> None:
+        self.renewed.discard(token)
         del self._by_token[token]
 
-    def _forget_task(self, token: int) -> None:
-        self.renewed.discard(token)
-        task_id = self._by_token[token].task_id
-        if self._tokens_by_task.get(task_id) == token:
-            del self._tokens_by_task[task_id]
+    # Reports.
+
+    def progress(self, token: int, value: Any) -> None:
+        """Report a task's progress. Only the latest value is sent."""
+        held = self._by_token.get(token)
+        if held is not None and held.hold is RUNNING:
+            held.progress = (value,)
+            self._report(held)
+
+    def report_again(self) -> None:
+        """Repeat the unanswered reports on a new connection."""
+        self.takes_batches = False
+        self._results = []
+        self._batches = 0
+        for held in self._by_token.values():
+            held.is_reporting = False
+            self._report(held)
+
+    @property
+    def is_batch_due(self) -> bool:
+        """Whether to call `send_batch`.
+
+        While the slots have more work, results are collected until the last batch is answered.
+        """
+        return bool(self._results) and not (self._batches and self.waiting)
+
+    def send_batch(self) -> None:
+        """Send the collected results in one call."""
+        results, self._results = self._results, []
+        if len(results) == 1 and not self.waiting:
+            self._send(self._by_token[results[0][1]])
+        elif results:
+            self._batches += 1
+            self._calls.ask("complete_batch", {"results": results})
+
+    def batch_answered(self, ask: Ask, status: int, value: Object) -> None:
+        """Handle the response to a batch. A refused result is sent alone, to get the reason."""
+        self._batches -= 1
+        refused = frozenset(value.get("refused", ()))
+        for _, token, _ in ask.body["results"]:
+            if status >= 400 or token in refused:
+                self._send(self._by_token[token])
+            else:
+                self._remove(token)
+
+    def answered(self, token: int, ask: Ask, status: int, value: Object) -> None:
+        """Handle the response to a report about one lease."""
+        held = self._by_token.get(token)
+        if held is None:
+            return
+        held.is_reporting = False
+        held.failures = 0
+        if status >= 400 and ask.name != "release":
+            detail = value.get("detail", f"HTTP {status}")
+            log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
+            if ask.name == "complete" and status not in {404, 409, 410}:
+                # Another attempt would produce the same invalid result.
+                held.outcome = unspeakable(ValueError(detail))
+                self._report(held)
+                return
+        if ask.name == "progress":
+            if held.progress is held.sent:
+                held.progress = None
+            self._report(held)
+        else:
+            self._remove(token)
+
+    def breaks_nodes(self, ask: Ask) -> bool:
+        """Count an internal error. Returns whether there were too many to repeat this call."""
+        held = None if ask.token is None else self._by_token.get(ask.token)
+        if held is None:
+            return False
+        held.failures += 1
+        return held.failures > FAILURES_MAX
+
+    def _report(self, held: HeldLease, *, may_batch: bool = False) -> None:
+        """Send the next report about a lease, unless one is already in progress."""
+        has_news = held.hold is REPORTING or (held.hold is RUNNING and held.progress is not None)
+        if held.is_reporting or not has_news or not self._calls.is_connected:
+            return
+        held.is_reporting = True
+        outcome = held.outcome
+        if may_batch and isinstance(outcome, Completed) and outcome.size <= BATCHED_BYTES_MAX:
+            self._results.append((held.task_id, held.token, outcome.result))
+            if len(self._results) == BATCH_RESULTS_MAX:
+                self.send_batch()
+        else:
+            self._send(held)
+
+    def _send(self, held: HeldLease) -> None:
+        outcome = held.outcome
+        body: dict[str, object] = {"id": held.task_id, "lease_token": held.token}
+        if held.progress is not None:
+            held.sent = held.progress
+            name, body["progress"] = "progress", held.progress[0]
+        elif isinstance(outcome, Completed):
+            name, body["result"] = "complete", outcome.result
+        elif outcome is None or (outcome.interrupted and self.is_draining):
+            name = "release"  # The task has not run, or the shutdown caused its failure.
+        else:
+            name = "fail"
+            body |= {"error": outcome.error, "retry": outcome.retry}
+            if not outcome.started:
+                body["started"] = False
+            if outcome.exception is not None:
+                body["exception"] = outcome.exception
+        self._calls.ask(name, body, held.token)

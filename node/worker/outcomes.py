@@ -26,11 +26,12 @@ ERROR_CHARACTERS_MAX = 10_000
 _STOPPED = frozenset(status for number in (SIGTERM, SIGINT) for status in (-number, 128 + number))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Completed:
     """The handler returned a result."""
 
     result: Any
+    size: int = field(default=0, compare=False)  # In bytes; 0 for None and for integers.
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,7 +40,7 @@ from quorate.gateway.client.submissions import (
     requested,
 )
 from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 from quorate.gateway.wire.values import plain, simplified
 from quorate.node.worker.context import Context, NotStarted
 
@@ -58,19 +58,25 @@ def kept(value: Any) -> Any:
     Raises:
         TypeError, ValueError, OverflowError: the value cannot be serialized, or is too large.
     """
-    if value is None:
-        return None
+    return kept_with_size(value)[0]
+
+
+def kept_with_size(value: Any) -> tuple[Any, int]:
+    """Like `kept`, and also return the size in bytes; 0 for None and for integers."""
+    if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
+        return value, 0
     try:
         return _copied(value)
     except Undecodable:  # Perhaps because of keys that are not strings, such as numbers.
         return _copied(plain(value))
 
 
-def _copied(value: Any) -> Any:
+def _copied(value: Any) -> tuple[Any, int]:
     packed = msgpack.packb(value, default=simplified)
     if len(packed) > PAYLOAD_BYTES_MAX:
         raise ValueError(f"the value has {len(packed):,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
-    return decode(packed, Format.MSGPACK, around=-1)  # The report adds one level of nesting.
+    # The report adds one level of nesting.
+    return decode(packed, Format.MSGPACK, around=-1), len(packed)
 
 
 P = ParamSpec("P")

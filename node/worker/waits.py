@@ -11,8 +11,6 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 
-from quorate.gateway.client.handles import waits
-
 WARNING_SECONDS = 10.0  # It is normal that all handlers wait for a shorter time.
 
 log = logging.getLogger(__name__)
@@ -27,23 +25,13 @@ class Waiting:
         self._warning: asyncio.TimerHandle | None = None
 
     @contextlib.contextmanager
-    def observed(self, token: int) -> Iterator[None]:
-        """Observe the handler that is started in this context, for the task with this lease."""
-        loop = asyncio.get_running_loop()
-
-        @contextlib.contextmanager
-        def wait(task_id: str) -> Iterator[None]:  # Called on any thread.
-            _call(loop, self._begin, token, task_id)
-            try:
-                yield
-            finally:
-                _call(loop, self._end, token, task_id)
-
-        reset = waits.set(wait)
+    def wait(self, loop: asyncio.AbstractEventLoop, token: int, task_id: str) -> Iterator[None]:
+        """In this context, the handler of a lease waits for a task. Call it on any thread."""
+        _call(loop, self._begin, token, task_id)
         try:
             yield
         finally:
-            waits.reset(reset)
+            _call(loop, self._end, token, task_id)
 
     def _begin(self, token: int, task_id: str) -> None:
         self._waits.append((token, task_id))

@@ -8,17 +8,22 @@ worker's clock.
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import logging
 import os
 import socket
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.handles import waits
 from quorate.gateway.client.urls import parse_urls
+from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
@@ -34,8 +39,10 @@ from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.session import Session
 from quorate.node.worker.tasks import Handler, options_of, queues_of
-from quorate.node.worker.traced_runs import TracedRuns
 from quorate.node.worker.waits import Waiting
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import RunSpan
 
 LEAVE_TIMEOUT_SECONDS = 5.0
 # How long to wait before reporting that a signal has ended a handler's process. If the worker gets
@@ -57,6 +64,7 @@ class WorkerSettings:
     urls: str | Iterable[str]  # The nodes' URLs, as a list or a comma-separated string.
     name: str = field(default_factory=default_name)
     slots: int = 4  # How many tasks may run at the same time.
+    lease_ahead: bool = True  # Whether short tasks may wait in the worker for a slot.
     queues: Sequence[str] | None = None  # None: the default queue and the handlers' queues.
     tags: Sequence[str] = ()  # A task can require tags with `requires`.
     code_version: str | None = None  # The version of your program, such as a commit.
@@ -96,8 +104,10 @@ class TaskWorker:
                 tags=tuple(settings.tags),
                 code_version=settings.code_version,
                 options=options_of(self._handlers),
+                lease_ahead=settings.lease_ahead,
             ),
             new_id,
+            time.monotonic,
         )
         self._credentials = Credentials.given(
             settings.token, settings.ca_file, settings.client_cert, settings.client_key
@@ -111,7 +121,9 @@ class TaskWorker:
             memory_bytes_max=settings.process_memory_bytes_max,
         )
         self._waiting = Waiting(settings.slots)
-        self._traced = TracedRuns()
+        self._spans: dict[int, RunSpan] = {}  # Of the runs, by lease token, if tracing is on.
+        self._is_acting = self._is_batch_planned = False
+        self._overdue: asyncio.TimerHandle | None = None
         self._heartbeats: HeartbeatSender | None = None
         self._runs: dict[int, Run] = {}  # The handlers that have not ended, by lease token.
         self._changed = asyncio.Event()
@@ -147,6 +159,8 @@ class TaskWorker:
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
         """
+        self._loop = asyncio.get_running_loop()
+        self._variables = contextvars.copy_context()  # Each handler starts with a copy.
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
             linking = asyncio.create_task(self._link.run())
@@ -160,6 +174,7 @@ class TaskWorker:
                 await self._leave()
                 raise
             finally:
+                self._session.leases.return_waiting()  # Nothing may start while the runs end.
                 for task in (linking, serving):
                     task.cancel()
                 await asyncio.gather(linking, serving, return_exceptions=True)
@@ -229,6 +244,8 @@ class TaskWorker:
     def on_pushed(self, pushed: Pushed) -> None:
         """The node pushed a message."""
         self._session.pushed(pushed.kind, pushed.content)
+        if self._overdue is None and self._session.leases.waiting:
+            self._return_overdue()
         self._act()
 
     def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
@@ -274,10 +291,13 @@ class TaskWorker:
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
         self._runs.pop(token, None)
-        self._traced.end(token, outcome)
+        if (span := self._spans.pop(token, None)) is not None:
+            if isinstance(outcome, Failed):
+                span.end(outcome.error, outcome.exception)
+            else:
+                span.end(None, None)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
-            loop = asyncio.get_running_loop()
-            loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
+            self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:
             self._finish(token, outcome)
 
@@ -285,25 +305,46 @@ class TaskWorker:
         self._session.finished(token, outcome)
         self._act()
 
+    def _return_overdue(self) -> None:
+        seconds = self._session.return_overdue()
+        self._overdue = self._loop.call_later(seconds, self._return_overdue) if seconds else None
+        self._act()
+
+    def _send_batch(self) -> None:
+        self._is_batch_planned = False
+        self._session.leases.send_batch()
+        self._act()
+
     def _act(self) -> None:
         """Carry out the session's actions."""
+        if self._is_acting:  # A task has ended at its start. The loop below starts the next one.
+            return
         session = self._session
-        while session.actions:
-            for action in session.take_actions():
-                self._do(action)
-        self._changed.set()
+        self._is_acting = True
+        try:
+            while session.calls.actions:
+                for action in session.take_actions():
+                    self._do(action)
+        finally:
+            self._is_acting = False
+        if not self._is_batch_planned and session.leases.is_batch_due:
+            self._is_batch_planned = True
+            self._loop.call_soon(self._send_batch)  # More handlers may end in this turn.
+        if session.leases.is_draining or session.refused is not None:
+            self._changed.set()
 
     def _do(self, action: Action) -> None:
         match action:
+            case Start():
+                self._variables.copy().run(self._start, action.lease)
             case Ask():
                 self._link.ask(action)
-            case Start(lease):
-                self._start(lease)
             case Stop(token):
                 if run := self._runs.get(token):
                     run.stop()
             case Joined(worker_id, heartbeat_seconds):
                 self._has_joined = True
+                self._changed.set()
                 log.info("registered as %s with %d slots", worker_id, self._settings.slots)
                 announce(session=worker_id)
                 assert self._heartbeats is not None, "a worker registers only while it runs"
@@ -319,8 +360,14 @@ class TaskWorker:
             self.on_outcome(token, Failed(error, started=False))
             return
         run = self._runs[token] = Run(handler, lease, processes=self._processes, listener=self)
+        waits.set(partial(self._waiting.wait, self._loop, token))
+        spans = active()
         try:
-            with self._waiting.observed(token), self._traced.begin(lease):
+            if spans is None:
                 run.start()
+            else:
+                span = self._spans[token] = spans.run(lease)
+                with span.current():
+                    run.start()
         except RuntimeError as reason:  # No thread could be started. Do not keep an idle lease.
             self.on_outcome(token, Failed(f"the handler could not be started: {reason}"))

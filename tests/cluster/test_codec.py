@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.commands import (
     Cancel,
     Command,
     Complete,
+    CompleteBatch,
     Drain,
     Fail,
     Heartbeat,
@@ -180,6 +181,7 @@ WRITTEN = {
         (Plan("default", "s", 1, 2, (3, 4), False, 5, 2),)
     ): "921f9198a764656661756c74a1730102920304c20502",
     Signed(Cancel("a"), "ann"): "9323930aa161a764656661756c74a3616e6e",
+    CompleteBatch((("a", 1, b"r"),), "j"): "94259193a16101c40172a16aa764656661756c74",
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",
     Fail("a", 1, "broken", started=False): "9707a16101a662726f6b656ec3a764656661756c74c2",
     Fail("a", 1, "broken", exception=b"e"): "9807a16101a662726f6b656ec3a764656661756c74c3c40165",

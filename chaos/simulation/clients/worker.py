@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.queries import WorkerLeases
 
+AHEAD = 2  # How many tasks a worker accepts beyond its slots, in every second offer.
 DEPLOYED = 0.1  # The share of rounds in which a worker deploys a new version of its program.
 
 
@@ -87,7 +88,9 @@ class Worker(Client):
         return await self.write(lambda _tag: Heartbeat(worker_id, tokens, home.name), node=home)
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
-        return Offer(worker_id, epoch, self.slots, is_standing=True)
+        types = (*TYPES, DEADLY) if epoch % 2 and self.knows(3) else ()
+        ahead = tuple((type_, AHEAD) for type_ in types)
+        return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=ahead)
 
     async def _leases(self, worker_id: str, offered: Attempt) -> tuple[Lease, ...]:
         if isinstance(offered.value, Offered) and offered.value.leases:

@@ -46,6 +46,7 @@ class Losses:
         self._holder: dict[str, str] = {}  # Task -> worker.
         self._suspects: dict[str, int] = {}  # Task -> lost workers that ran only this task.
         self._heard: dict[str, int] = {}  # Worker -> cluster time of its last heartbeat.
+        self._slots: dict[str, int] = {}  # By worker.
         self._timers_run_ms = 0  # Timers have run up to this cluster time.
 
     def before(self) -> None:
@@ -56,6 +57,8 @@ class Losses:
         """Note which workers sent an entry's commands."""
         for command, _ in answered:
             worker = None
+            if isinstance(command, Register):
+                self._slots[command.worker_id] = command.slots
             if isinstance(command, Register | Heartbeat | Offer):
                 worker = command.worker_id
             elif isinstance(command, Complete | Fail | Report):
@@ -104,6 +107,7 @@ class Losses:
                     "a worker keeps a task for a whole lease",
                     f"{worker} had {task} for only {now_ms - since_ms} ms",
                 )
+        for task in list(held)[: self._slots.get(worker)]:  # The others were leased ahead.
             self._suspects[task] = self._suspects.get(task, 0) + (len(held) == 1)
 
     def _ended(self, event: Event, task: str) -> Iterator[Finding]:

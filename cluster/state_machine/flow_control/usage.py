@@ -17,7 +17,7 @@ def take(state: State, task: Task) -> None:
         home.tenants.serve(kind.tenant, is_suspect=is_suspect)
     if home.turns.weighted:
         home.served = home.turns.serve(home.served, home.settings.weight)
-    if _is_unlimited(kind):
+    if is_unlimited(kind):
         return
     flow = state.flow
     for gate, share in flow.gates_of(kind):
@@ -27,7 +27,7 @@ def take(state: State, task: Task) -> None:
 
 def give(state: State, kind: SharedKind) -> None:
     """Free the units that a task used, because its lease has ended."""
-    if _is_unlimited(kind):
+    if is_unlimited(kind):
         return
     for gate, share in state.flow.gates_of(kind):
         if not gate.give(share):
@@ -39,7 +39,7 @@ def give(state: State, kind: SharedKind) -> None:
             reopen(state, gate)
 
 
-def _is_unlimited(kind: SharedKind) -> bool:
+def is_unlimited(kind: SharedKind) -> bool:
     """Whether tasks of this *kind* pass no gates, as most do."""
     home = kind.home
     return not kind.limits and home.gate is None and home.tenant_gates is None

@@ -170,7 +170,12 @@ def worker_bytes(worker: Worker) -> int:
     """Size of a worker's session with its leases."""
     words = (worker.id, worker.name, *worker.queues, *worker.types, *worker.tags)
     size = WORKER_BYTES + sum(map(text_bytes, words)) + text_bytes(worker.code_version)
-    return size + LEASE_BYTES * len(worker.leases)
+    return size + LEASE_BYTES * len(worker.leases) + ahead_bytes(worker)
+
+
+def ahead_bytes(worker: Worker) -> int:
+    """Size of the types that a worker leases ahead."""
+    return sum([PAIR_BYTES + text_bytes(type_) for type_, _ in worker.ahead])
 
 
 UNBOUNDED_BYTES = (1 << 63) - 1  # The memory limit until a leader sets one.

@@ -3,19 +3,26 @@
 It runs after every command, so between two commands no task waits if a worker with free slots
 serves it. `match` therefore checks only what the command made available (`WorkerGroups.fresh`), and
 never tasks that no connected worker serves.
+
+Short tasks are also *leased ahead*: they wait in a busy worker, so that a slot does not stay empty
+while the cluster commits the result of its last task.
 """
 
 from __future__ import annotations
 
 from heapq import heapify, heappop, heapreplace
+from typing import Final
 
-from quorate.cluster.state_machine.model import Worker
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
 from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, by_seat
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
 LEASES_MAX = 1_000  # Limit per match, reached only if a command frees slots of many workers.
+AHEAD_BYTES_MAX: Final = 16 << 10  # Larger payloads take too long to send to be leased ahead.
+AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not leased ahead.
 
 
 def match(state: State) -> None:
@@ -102,3 +109,52 @@ def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
         if worker.number not in but:
             return worker
     return None
+
+
+def lease_ahead(state: State) -> None:
+    """Lease tasks ahead, in turns, to the workers that reported an outcome in this log entry.
+
+    Only an outcome shows that a worker makes progress, so a stuck or dead worker gets nothing.
+    This is the last step of an entry, so the free slots of all workers are filled first.
+    """
+    groups = state.groups
+    served = [(worker, dict(worker.ahead)) for worker in groups.reporting.values()]
+    groups.reporting.clear()
+    token_max = state.newest_token + LEASES_MAX
+    while served and not groups.fresh and state.newest_token < token_max:
+        served = [
+            (worker, wanted) for worker, wanted in served if _serve_ahead(state, worker, wanted)
+        ]
+
+
+def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
+    """Lease the worker's next task ahead; False if it needs a free slot. No task overtakes it."""
+    group = state.groups.of_worker.get(worker.number)
+    if group is None or group.node.is_suspended or worker.is_reserved or worker.is_silent:
+        return False
+    slots = min(worker.slots - worker.blocked_slots, worker.asked)
+    sub_queue = group.next_sub_queue()
+    if sub_queue is None or not slots:
+        return False
+    if len(worker.leases) >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
+        return False
+    task = sub_queue.next_task()
+    assert task is not None, "a sub-queue with a turn has a task"
+    if not _may_wait_in_worker(state, task):
+        return False
+    leases.grant(state, task, worker)
+    return True
+
+
+def _may_wait_in_worker(state: State, task: Task) -> bool:
+    kind = task.kind
+    # Keys, limits and timeouts count from the lease, so the handler must start with the lease.
+    if task.has_key or not usage.is_unlimited(kind) or kind.policy.timeout_ms is not None:
+        return False
+    run = task.run
+    # If the task has crashed its last worker, it needs a slot to become a suspect the next time.
+    if run is not None and (run.late_token is not None or run.unstarted_by):
+        return False
+    if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:
+        return False
+    return len(task.payload) <= AHEAD_BYTES_MAX

@@ -73,6 +73,10 @@ class WorkerGroup:
         """The sub-queue with the first task for this group; None if no member has free slots."""
         if self.available.first is None:
             return None
+        return self.next_sub_queue()
+
+    def next_sub_queue(self) -> SubQueue | None:
+        """The sub-queue with the first task for this group, if any task may be leased."""
         partitions = self.partitions
         if len(partitions) == 1:
             return partitions[0].best(self.types)
@@ -85,7 +89,7 @@ class WorkerGroup:
 class WorkerGroups:
     """Every active worker, in exactly one worker group."""
 
-    __slots__ = ("by_profile", "by_queue", "fresh", "nodes", "of_worker", "reserved")
+    __slots__ = ("by_profile", "by_queue", "fresh", "nodes", "of_worker", "reporting", "reserved")
 
     def __init__(self) -> None:
         self.by_profile: dict[Profile, WorkerGroup] = {}
@@ -95,6 +99,8 @@ class WorkerGroups:
         self.reserved: dict[int, Worker] = {}  # Workers reserved for suspects, by worker number.
         # Sub-queues with new tasks and worker groups with new free slots since the last match.
         self.fresh: dict[SubQueue | WorkerGroup, None] = {}
+        # The workers that lease ahead and have reported an outcome in this log entry, by number.
+        self.reporting: dict[int, Worker] = {}
 
     def enlist(self, worker: Worker, ready: Ready) -> None:
         """Add an active worker. The worker has no free slots until its first offer."""

@@ -47,6 +47,7 @@ WHOLE_LEASES_FROM = 3
 BLOCKED_SLOTS_FROM = 3  # The first version of the rules in which heartbeats name blocked slots.
 CODE_VERSIONS_FROM = 3  # The first version of the rules in which workers state a code version.
 FAILURES_COUNTED_FROM = 3  # The first version that counts the failed attempts of each worker.
+AHEAD_FROM = 3  # The first version of the rules in which tasks are leased ahead.
 LOST_REMEMBERED_MS = 3_600_000  # Cluster time for which a lost worker stays listed.
 LOST_REMEMBERED_MAX = 1_000
 
@@ -101,6 +102,10 @@ def offer(state: State, command: Offer) -> Offered | Refused:
         worker.epoch_token = state.newest_token
         worker.asked = command.slots
         worker.is_standing = command.is_standing
+        if state.machine_version >= AHEAD_FROM:
+            state.bytes_used -= sizes.ahead_bytes(worker)
+            worker.ahead = command.ahead if command.is_standing else ()
+            state.bytes_used += sizes.ahead_bytes(worker)
         if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
             # an offer after the worker has disconnected.

@@ -34,7 +34,7 @@ PROGRESS_KEPT_FROM = 2
 
 
 def grant(state: State, task: Task, worker: Worker) -> None:
-    """Lease a pending task to a worker with a free slot."""
+    """Lease a pending task to a worker. Without a free slot, the task is leased ahead."""
     usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
@@ -54,7 +54,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
     worker.leases[token] = task.id
     state.bytes_used += sizes.LEASE_BYTES
     worker.newest_token = token
-    state.groups.seat(worker, worker.free_slots - 1)
+    if worker.free_slots:
+        state.groups.seat(worker, worker.free_slots - 1)
     state.happened("leased", task, worker.id, run.attempts + 1)
 
 
@@ -86,7 +87,8 @@ def take_back(state: State, task: Task) -> Worker:
         run.timeout = None
     if worker.is_reserved and run.is_suspect:
         state.groups.release(worker)
-    seat(state, worker)
+    if len(worker.leases) < worker.slots:
+        seat(state, worker)
     return worker
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import (
     Accepted,
+    BatchCompleted,
     Complete,
+    CompleteBatch,
     Fail,
     Refusal,
     Refused,
@@ -33,6 +35,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
+BATCHES_FROM = 3  # The first version of the rules that has `CompleteBatch`.
 # The first version of the rules in which an unstarted run is not an attempt.
 UNSTARTED_RETRIED_FROM = 3
 # The limit for failed starts in a row. With the delays between them they take ten minutes, which is
@@ -127,14 +130,19 @@ def lose_delivery(state: State, task: Task) -> None:
         return
     run.killed += 1
     if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
-        token = run.lease_token
-        leases.give_back(state, task, why="worker lost")
-        if task.status is TaskStatus.PENDING:
-            run.late_token = token
+        return_from_lost(state, task)
         return
     worker = leases.take_back(state, task)
     error = f"its worker was lost {run.killed} times in a row"
     transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=error)
+
+
+def return_from_lost(state: State, task: Task) -> None:
+    """Return a lost worker's task to its old place. Its token is valid until the next lease."""
+    run = transitions.run_of(state, task)
+    leases.give_back(state, task, why="worker lost")
+    if task.status is TaskStatus.PENDING:
+        run.late_token = run.lease_token
 
 
 _new = tuple.__new__  # Creates an `Accepted` in a third of the usual time.
@@ -154,16 +162,36 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     if run is None:
         return leases.lost(task, token)
 
+    _accept(state, task, run, command.result, command.content_type)
+    return _new(Accepted, (task.id, COMPLETED, False))
+
+
+def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
+    """Accept each result that `complete` would accept."""
+    tasks = state.space(command.namespace).tasks
+    content_type = command.content_type
+    refused = []
+    for task_id, token, result in command.results:
+        task = tasks.get(task_id)
+        if task is None or len(result) > PAYLOAD_BYTES_MAX:
+            refused.append(token)
+        elif (run := _open_run(task, token)) is not None:
+            _accept(state, task, run, result, content_type)
+        elif task.status is not COMPLETED or not _was_accepted(task, token):
+            refused.append(token)
+    return BatchCompleted(tuple(refused))
+
+
+def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str) -> None:
     worker_id = _end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
-    state.bytes_used += sizes.blob_bytes(command.result)
-    run.result = command.result
-    run.result_content_type = command.content_type
+    state.bytes_used += sizes.blob_bytes(result)
+    run.result = result
+    run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
     task.kind.space.tally.completed_ever += 1
     transitions.finish(state, task, COMPLETED, worker_id, run.attempts + 1)
-    return _new(Accepted, (task.id, COMPLETED, False))
 
 
 def fail(state: State, command: Fail) -> Accepted | Refused:
@@ -264,6 +292,8 @@ def _end_run(state: State, task: Task, run: Run) -> str | None:
         return None
     worker = leases.take_back(state, task)
     worker.tasks_processed += 1
+    if worker.ahead:
+        state.groups.reporting[worker.number] = worker
     if state.machine_version >= workers.WHOLE_LEASES_FROM:
         leases.renew(state, worker)
     return worker.id

@@ -126,11 +126,13 @@ def _lose(state: State) -> bool:
             workers.lose(state, worker)
         return True
 
-    task_id = next(iter(worker.leases.values()), None)
-    if task_id is None:
-        workers.remember(state, worker)
+    tasks = state.spaces[worker.namespace].tasks
+    if len(worker.leases) > worker.slots:  # Tasks that were leased ahead do not become suspects.
+        outcomes.return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
+    elif worker.leases:
+        outcomes.lose_delivery(state, tasks[next(iter(worker.leases.values()))])
     else:
-        outcomes.lose_delivery(state, state.spaces[worker.namespace].tasks[task_id])
+        workers.remember(state, worker)
     return True
 
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import (
     Accepted,
+    BatchCompleted,
+    Complete,
     Draining,
     Left,
     Noted,
@@ -49,6 +51,7 @@ class Reference(Rules):
         self.evicted = list(evicted)
         replies = [self.do(*each) for each in zip(commands, refused, strict=True)]
         self.do_what_is_due()
+        self.lease_ahead()
         assert not self.evicted, "evicted, though others ended before them"
         return replies
 
@@ -155,6 +158,7 @@ class Reference(Rules):
             worker.epoch_token = self.newest_token
             worker.is_standing = command.is_standing
             worker.asked = command.slots
+            worker.ahead = dict(command.ahead if command.is_standing and self.version >= 3 else ())
             open_slots = worker.slots - worker.blocked
             worker.wanted = min(open_slots - len(worker.held), command.slots)
             if self.version >= 3 and command.slots:
@@ -217,6 +221,11 @@ class Reference(Rules):
         task.error = None
         self.finish(task, "completed")
         return Accepted(task.new.id, "completed", is_duplicate=False)
+
+    def complete_batch(self, command):
+        singles = [Complete(*each, command.content_type) for each in command.results]
+        refused = [each.lease_token for each in singles if isinstance(self.complete(each), Refusal)]
+        return BatchCompleted(tuple(refused))
 
     def fail(self, command):
         task = self.tasks.get(command.task_id)

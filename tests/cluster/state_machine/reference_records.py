@@ -79,6 +79,7 @@ class KnownWorker:
     is_silent: bool = False
     is_reserved: bool = False
     blocked: int = 0
+    ahead: dict[str, int] = field(default_factory=dict)
 
     def free_slots(self) -> int:
         if self.status != "active" or self.is_silent:
@@ -124,6 +125,7 @@ class Known:
         self.operations: dict[str, KnownOperation] = {}
         self.keys: dict[str, tuple[bytes, str, int]] = {}  # Body, task id and end.
         self.options: dict[str, TypeOptions] = {}  # By type.
+        self.reporting: list[KnownWorker] = []  # Who may get tasks ahead in this entry.
         self.paused: list[str] = []
         self.suspended: list[str] = []  # Nodes whose workers get no tasks.
         self.version = 1

@@ -63,15 +63,18 @@ class Rules(Known):
                 worker.status = "lost"
                 worker.is_reserved = False
                 self.tell("worker_lost", worker.id)
-                self.charge(worker)
+                is_alone = len(worker.held) == 1
+                for task in reversed(list(worker.held.values())[worker.slots :]):
+                    self.give_back(task)
+                    task.late = task.token if task.status == "pending" else None
+                self.charge(worker, is_alone)
                 for task in list(worker.held.values()):
                     self.lose_delivery(task)
                 worker.deadline_ms = self.cluster_ms + HOUR_MS
 
-    def charge(self, worker):
+    def charge(self, worker, is_alone):
         """Since version 3, a loss is charged only to a task that ran alone."""
         if self.version >= 3:
-            is_alone = len(worker.held) == 1
             for task in worker.held.values():
                 task.killed = task.killed * task.is_suspect + is_alone
                 task.is_suspect = True
@@ -242,6 +245,26 @@ class Rules(Known):
                 return task, min(others or free, key=load_of)
         return None
 
+    def lease_ahead(self):
+        while self.reporting:
+            self.reporting = [worker for worker in self.reporting if self.serve_ahead(worker)]
+
+    def serve_ahead(self, worker):
+        pending = [task for task in self.tasks.values() if task.status == "pending"]
+        pending = [task for task in pending if task.kind.queue not in self.paused]
+        pending = [task for task in pending if worker in self.serving(task) and not task.is_suspect]
+        slots = min(worker.slots - worker.blocked, worker.asked)
+        if not pending or not slots or worker.is_reserved or worker.is_silent:
+            return False
+        task = min(pending, key=lambda task: task.turn)
+        expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
+        if expires or task.late or task.unstarted_by or task.kind.policy.timeout_ms is not None:
+            return False
+        if len(worker.held) >= slots + worker.ahead.get(task.kind.type, 0):
+            return False
+        self.lease(task, worker)
+        return True
+
     def may_take(self, worker, task):
         is_suspended = worker.node in self.suspended
         is_open = worker.free_slots() > 0 and not worker.is_reserved
@@ -302,6 +325,8 @@ class Rules(Known):
         if task.status == "processing":
             worker = self.take_back(task)
             worker.processed += 1
+            if worker.ahead and worker not in self.reporting:
+                self.reporting.append(worker)
             if self.version >= 3:
                 self.hear(worker)
 

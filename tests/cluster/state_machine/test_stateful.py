@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.commands import (
     BeginTerm,
     Cancel,
     Complete,
+    CompleteBatch,
     Fail,
     Heartbeat,
     Offer,
@@ -36,7 +37,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.queries import (
     Count,
     GetOperation,
@@ -143,6 +144,21 @@ class Clients(RuleBasedStateMachine):
     @rule(some=SOME)
     def submit_again(self, some):
         self.do(Submit((pick(self.reference.tasks, some).new,)))
+
+    @precondition(lambda self: self.reference.workers and self.reference.version >= 3)
+    @rule(some=SOME, ahead=st.integers(1, 3), count=st.integers(1, 2))
+    def work_ahead(self, some, ahead, count):
+        worker = pick(self.reference.workers, some)
+        type_ = next(iter(worker.types), "t")
+        self.do(Offer(worker.id, worker.epoch + 1, 2, is_standing=True, ahead=((type_, ahead),)))
+        ids = [f"{self.index}-ahead-{number}" for number in range(5)]
+        self.do(
+            Submit(
+                tuple(NewTask.of(each, type_, b"", "json", queue=worker.queues[0]) for each in ids)
+            )
+        )
+        results = [(task.new.id, token, b"r") for token, task in worker.held.items()][:count]
+        self.do(CompleteBatch((*results, *results[:1], (ids[-1], 1, b""), ("none", 2, b""))))
 
     @rule(command=OPTIONS_SET)
     def set_type_options(self, command):
@@ -436,7 +452,7 @@ def worker_of(view):
 
 
 def expected_worker(worker):
-    held = tuple(task.new.id for task in worker.held.values())
+    held = tuple(task.new.id for task in worker.held.values())[: worker.slots]
     return worker.id, worker.status, worker.node, held, worker.processed, worker.failed
 
 

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.commands import (
     Cancel,
     Command,
     Complete,
+    CompleteBatch,
     Drain,
     Fail,
     Heartbeat,
@@ -93,6 +94,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
         commands = [draw(rng, index, machine) for _ in range(rng.randint(1, 6))]
         if index == 1:
             commands.insert(0, RaiseVersion(rng.choice(VERSIONS)))
+        if index == count // 3:  # The rest of the log can have every command.
+            commands.append(RaiseVersion(VERSIONS[-1]))
         times = {"cluster_time_ms": cluster_ms, "wall_time_ms": WALL_MS + cluster_ms}
         machine.apply_entry(commands, index=index, term=1, **times)
         packed = [codec.pack_command(command) for command in commands]
@@ -112,10 +115,12 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     stale = (f"task{rng.randint(max(0, index - 25), index)}", rng.randint(1, index))
     task_id, token = rng.choice([*leases, stale, stale, stale])
     node = rng.choice(NODES)
+    is_newest = machine.version >= 3
+    ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
     draws: tuple[tuple[int, Command[Any]], ...] = (
         (30, Submit(tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3))))),
         (14, register(rng, worker_id, machine.version)),
-        (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6)),
+        (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6, ahead=ahead)),
         (10, Heartbeat(worker_id, tokens, node)),
         (2, Heartbeat(worker_id, (), node, names_leases=False)),
         (1, Drain(worker_id)),
@@ -123,6 +128,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (1, NoteChange("member added", "node4")),
         (1, Leave(worker_id)),
         (12, Complete(task_id, token, b"result")),
+        (3 * is_newest, CompleteBatch(tuple((*each, b"r") for each in (*leases[:2], stale)))),
         (12, Fail(task_id, token, "broken", rng.random() < 0.9)),
         (4, Fail(task_id, token, "it does not fit", started=machine.version < 3)),
         (3, SetTypeOptions((rng.choice(TYPES),), (type_options(rng),))),

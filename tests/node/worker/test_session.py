@@ -9,8 +9,9 @@ import pytest
 
 from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.description import Description
+from quorate.node.worker.held_leases import FAILURES_MAX
 from quorate.node.worker.outcomes import Completed, Failed
-from quorate.node.worker.session import AGAIN_SECONDS, FAILURES_MAX, Session
+from quorate.node.worker.session import AGAIN_SECONDS, Session
 
 GONE = (404, {"code": "worker_unknown"})
 OVER = (410, {"code": "worker_lost"})
@@ -22,7 +23,8 @@ class Wire:
     def __init__(self, slots: int = 2) -> None:
         numbers = itertools.count(1)
         description = Description(name="w", slots=slots, queues=("default",), types=("t",))
-        self.session = Session(description, lambda: f"w{next(numbers)}")
+        self.now = 0.0
+        self.session = Session(description, lambda: f"w{next(numbers)}", lambda: self.now)
         self.asked: list[Ask] = []
 
     def actions(self) -> list[Action]:
@@ -43,7 +45,7 @@ class Wire:
 
     def lease(self, *tokens: int, **members: Any) -> None:
         """Send leases; each task is named after its token."""
-        given = {"cancel_requested": False} | members
+        given = {"type": "t", "cancel_requested": False} | members
         leases = [{"id": f"t{token}", "lease_token": token, **given} for token in tokens]
         self.session.pushed("leased", leases)
 
@@ -577,6 +579,7 @@ def test_a_task_that_the_end_of_its_worker_interrupted_is_handed_back(wire: Wire
     offer = ("offer", "w1", 2, 0, (7, 8, 9))
     assert wire.said() == [
         ("fail", "t7", 7, "killed", True),
+        ("start", 9),
         offer,
         ("drain", "w1"),
         ("release", "t8", 8),

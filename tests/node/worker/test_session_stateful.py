@@ -16,10 +16,12 @@ from quorate.cluster.state_machine.commands import (
     Cancel,
     Command,
     Complete,
+    CompleteBatch,
     Fail,
     Heartbeat,
     Leave,
     Offer,
+    RaiseVersion,
     Refused,
     Register,
     Release,
@@ -51,6 +53,7 @@ class Cluster:
         self.now_ms = 0
         self.completions: Counter[str] = Counter()
         self._index = 0
+        self.do(RaiseVersion(3))
 
     def do(self, command: Command[Any]) -> Any:
         """Apply one command in its own log entry."""
@@ -69,11 +72,14 @@ class Cluster:
     def answer(self, ask: Ask) -> tuple[int, dict[str, Any]]:
         """Apply the commands of a call, as the gateway does."""
         body = ask.body
+        if ask.name == "complete_batch":
+            results = tuple((task_id, token, b"") for task_id, token, _ in body["results"])
+            return 200, self.do(CompleteBatch(results))._asdict()
         replies = [self.do(command) for command in _commands(ask.name, body)]
         refused = next((reply for reply in replies if isinstance(reply, Refused)), None)
         if refused is not None:
             return STATUS_OF[refused.refusal], {"code": refused.refusal.value}
-        return 200, {"heartbeat_seconds": HEARTBEAT_MS / 1000}
+        return 200, {"heartbeat_seconds": HEARTBEAT_MS / 1000, "complete_batch": True}
 
     def leases(self, worker_id: str) -> tuple[Lease, ...]:
         """The worker's leases, as the cluster knows them."""
@@ -87,10 +93,13 @@ def _commands(name: str, body: Mapping[str, Any]) -> list[Command[Any]]:
         case "register":
             return [Register(worker_id, "w", ("default",), (), (), body["slots"], NODE)]
         case "offer":
-            return [
-                Heartbeat(worker_id, tuple(body["lease_tokens"]), NODE),
-                Offer(worker_id, body["epoch"], body["slots"], is_standing=True),
-            ]
+            # Always ask for tasks ahead: few histories are long enough for the worker to do it.
+            offer = Offer(
+                worker_id, body["epoch"], body["slots"], is_standing=True, ahead=(("t", 3),)
+            )
+            if "lease_tokens" not in body:
+                return [offer]
+            return [Heartbeat(worker_id, tuple(body["lease_tokens"]), NODE), offer]
         case "leave":
             return [Leave(worker_id)]
         case "complete":
@@ -114,6 +123,7 @@ class Worker(RuleBasedStateMachine):
         self.session = Session(
             Description(name="w", slots=SLOTS, queues=("default",), types=()),
             lambda: f"w{next(ids)}",
+            lambda: self.cluster.now_ms / 1000,
         )
         self.is_connected = False
         self.asks: deque[Ask] = deque()  # Calls that have not reached the node.
@@ -127,6 +137,9 @@ class Worker(RuleBasedStateMachine):
         self.cancelled: set[str] = set()
 
     def act(self) -> None:
+        self.session.return_overdue()
+        if self.session.leases.is_batch_due:
+            self.session.leases.send_batch()
         for action in self.session.take_actions():
             match action:
                 case Ask():
@@ -140,7 +153,7 @@ class Worker(RuleBasedStateMachine):
                 case MoveOn() | Joined():
                     pass
 
-    @rule(count=st.integers(1, 3))
+    @rule(count=st.integers(1, 6))
     def submit(self, count: int) -> None:
         policy = Policy(max_attempts=1_000, backoff=Backoff(initial_ms=10))
         for _ in range(count):
@@ -193,7 +206,7 @@ class Worker(RuleBasedStateMachine):
             if self.offered_by != ask.body["id"]:
                 self.pushed.clear()
             self.offered_by = ask.body["id"]
-            self.pushed |= set(ask.body["lease_tokens"])
+            self.pushed |= set(ask.body.get("lease_tokens", ()))
 
     @precondition(lambda self: self.offered_by)
     @rule(anew=st.booleans())
@@ -208,7 +221,7 @@ class Worker(RuleBasedStateMachine):
         fresh = [lease for token, lease in leases.items() if token not in self.pushed]
         self.pushed = set(leases)
         given = [
-            {"id": each.task_id, "lease_token": each.token, "cancel_requested": False}
+            {"id": each.task_id, "lease_token": each.token, "type": "t", "cancel_requested": False}
             for each in fresh
         ]
         self.session.pushed("leased", given)
@@ -271,8 +284,14 @@ class Worker(RuleBasedStateMachine):
         assert max(self.started.values(), default=0) <= 1
 
     @invariant()
-    def heartbeats_name_each_lease_that_is_held(self) -> None:
-        assert self.session.leases.renewed == set(self.session.tokens)
+    def heartbeats_name_each_lease_that_does_not_wait(self) -> None:
+        assert self.session.leases.renewed == set(self.session.tokens) - set(
+            self.session.leases.waiting
+        )
+
+    @invariant()
+    def no_more_handlers_run_than_there_are_slots(self) -> None:
+        assert len(self.running) <= SLOTS
 
     @invariant()
     def no_task_completes_twice(self) -> None:

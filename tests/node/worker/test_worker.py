@@ -58,6 +58,31 @@ async def test_slots_bound_what_runs_at_once(url: str, client: Client) -> None:
     assert most == 2
 
 
+@pytest.mark.parametrize("lease_ahead", [True, False])
+async def test_tasks_that_wait_behind_a_slow_one_go_to_another_worker(
+    url: str, client: Client, lease_ahead: bool
+) -> None:
+    is_slow, may_end = asyncio.Event(), asyncio.Event()
+    runs: list[int] = []
+
+    @task("mostly_short")
+    async def mostly_short(_context: Context, number: int) -> None:
+        runs.append(number)
+        if number == 40:
+            is_slow.set()
+            await may_end.wait()
+
+    submitted = [await client.submit("mostly_short", number) for number in range(50)]
+    async with working(url, mostly_short, slots=1, lease_ahead=lease_ahead):
+        await is_slow.wait()
+        async with working(url, mostly_short, name="other", lease_ahead=False):
+            later = [await each.ended(timeout=END_SECONDS) for each in submitted[41:]]
+        may_end.set()
+
+    assert sorted(runs) == list(range(50))
+    assert (later[0]["deliveries"] > 1, later[0]["attempts"]) == (lease_ahead, 0)
+
+
 async def test_a_handler_is_told_what_it_runs(url: str, client: Client) -> None:
     @task("tell")
     async def tell(context: Context, _data: Any) -> list[Any]:

@@ -20,7 +20,7 @@ from quorate.node.worker.process_exit import end_process
 
 # The options of `quorate worker` that apply to Django's tasks. The URL is in the settings.
 NAMES = (
-    *("slots", "queues", "tags", "name", "code_version"),
+    *("slots", "lease_ahead", "queues", "tags", "name", "code_version"),
     *("drain_seconds", "restart_when_blocked", "log_level"),
 )
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."

@@ -5,6 +5,7 @@ import pytest
 from quorate.cluster.state_machine.commands import (
     Accepted,
     Complete,
+    CompleteBatch,
     Fail,
     Offer,
     RaiseVersion,
@@ -223,3 +224,15 @@ def test_a_lost_worker_cannot_release_or_report(running):
 
     assert running.do(Release("a", 1)).refusal is Refusal.LEASE_LOST
     assert running.do(Report("a", 1, b"1")).refusal is Refusal.LEASE_LOST
+
+
+def test_a_batch_accepts_valid_and_repeated_results_and_names_the_others(driver):
+    driver.worker(slots=3)
+    driver.submit(*"abc")
+    valid = ("a", 1, b"first"), ("a", 1, b"again")
+    invalid = ("a", 7, b""), ("b", 8, b""), ("unknown", 9, b""), ("c", 3, bytes((1 << 20) + 1))
+
+    reply = driver.do(CompleteBatch((*invalid, *valid, invalid[0]), "json"))
+
+    assert reply.refused == (7, 8, 9, 3, 7)
+    assert (driver.task("a").result, driver.held()) == (b"first", ["b", "c"])

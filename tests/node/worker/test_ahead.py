@@ -1,0 +1,151 @@
+"""Tasks that wait in a worker for a slot, and results that are sent together."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.node.worker.ahead import RUNS_MIN, TASKS_MAX, WAIT_SECONDS_MAX, WORK_SECONDS, Ahead
+from quorate.node.worker.held_leases import BATCHED_BYTES_MAX
+from quorate.node.worker.outcomes import STOPPED, Completed
+from tests.node.worker.test_session import Wire
+
+
+def measured(ahead: Ahead, seconds: float, runs: int = 2_000) -> int:
+    for _ in range(runs):
+        ahead.measure("t", seconds)
+    return ahead.wanted.get("t", 0)
+
+
+@pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.02])
+def test_a_worker_asks_for_up_to_50_ms_of_work(seconds: float) -> None:
+    tasks = measured(Ahead(4), seconds)
+
+    assert WORK_SECONDS * 0.45 <= tasks * seconds / 4 <= WORK_SECONDS
+
+
+def test_a_worker_asks_for_no_long_or_hardly_known_tasks() -> None:
+    assert measured(Ahead(1_000), 0.03) == 0
+    assert measured(Ahead(4), 0.0, RUNS_MIN - 1) == 0
+
+
+def test_a_type_that_becomes_slow_is_dropped_after_few_runs() -> None:
+    ahead = Ahead(4)
+    assert measured(ahead, 0.0) == TASKS_MAX
+
+    assert measured(ahead, 1.0, 2) == 0
+
+
+@pytest.fixture
+def wire() -> Wire:
+    """A worker with one slot that leases ahead. Task 1 runs; 2, 3 and 4 wait."""
+    wire = Wire(slots=1)
+    wire.session.connected()
+    wire.actions()
+    wire.answer("register", 201, {"worker_id": "w1", "heartbeat_seconds": 5})
+    wire.actions()
+    wire.answer("offer")
+    for token in range(100, 100 + RUNS_MIN):
+        wire.lease(token)
+        wire.session.finished(token, Completed(None))
+        said = wire.said()
+        wire.answer("complete")
+    assert said[-1] == ("offer", "w1", 2, 1, {"t": 64})
+    wire.answer("offer", 200, {"complete_batch": True})
+    wire.lease(1, 2, 3, 4)
+    assert wire.said() == [("start", 1)]
+    return wire
+
+
+RETURNED = [("release", f"t{token}", token) for token in (2, 3, 4)]
+
+
+def test_the_next_task_starts_before_the_last_result_is_sent(wire: Wire) -> None:
+    wire.session.finished(1, Completed(7))
+
+    assert wire.said() == [("start", 2)]
+
+
+def test_tasks_behind_a_slow_handler_are_returned(wire: Wire) -> None:
+    assert wire.session.return_overdue() == WAIT_SECONDS_MAX
+    wire.now += WAIT_SECONDS_MAX
+
+    assert wire.session.return_overdue() == 0
+    assert wire.said() == [*RETURNED, ("offer", "w1", 3, 1)]
+
+
+def test_a_blocked_worker_neither_renews_nor_starts_its_waiting_tasks(wire: Wire) -> None:
+    assert wire.session.leases.renewed == {1}
+    wire.now += 60
+
+    wire.session.finished(1, Completed(7))
+
+    assert wire.said() == [*RETURNED, ("offer", "w1", 3, 1)]
+
+
+def test_a_draining_worker_returns_its_waiting_tasks(wire: Wire) -> None:
+    wire.session.drain()
+
+    assert wire.said()[1:4] == RETURNED
+
+
+def test_cancelled_and_lost_tasks_never_start(wire: Wire) -> None:
+    wire.order(cancel=["t2"], lost=[3])
+    wire.session.finished(1, Completed(7))
+
+    assert wire.said() == [("release", "t2", 2), ("start", 4)]
+
+
+def test_a_handler_whose_lease_is_lost_keeps_its_slot_until_it_ends(wire: Wire) -> None:
+    wire.order(lost=[1])
+    assert ("start", 2) not in wire.said()
+
+    wire.session.finished(1, STOPPED)
+    assert ("start", 2) in wire.said()
+
+
+def test_results_wait_for_the_last_batch_only_while_more_tasks_wait(wire: Wire) -> None:
+    leases = wire.session.leases
+    wire.session.finished(1, Completed(7))
+    leases.send_batch()
+    wire.session.finished(2, Completed(8))
+    was_due = leases.is_batch_due
+
+    wire.session.finished(3, Completed(9))
+
+    assert (was_due, leases.is_batch_due) == (False, True)
+    leases.send_batch()
+    assert wire.said()[-1] == ("complete_batch", [("t2", 2, 8), ("t3", 3, 9)])
+
+
+@pytest.mark.parametrize(
+    ("status", "value", "again"), [(200, {"refused": [2]}, [2]), (400, {}, [1, 2])]
+)
+def test_refused_results_are_sent_alone(
+    wire: Wire, status: int, value: object, again: list[int]
+) -> None:
+    wire.session.finished(1, Completed(7))
+    wire.session.finished(2, Completed(7))
+    wire.session.leases.send_batch()
+    wire.actions()
+
+    wire.answer("complete_batch", status, value)
+
+    assert wire.said() == [("complete", f"t{token}", token, 7) for token in again]
+
+
+def test_sent_and_collected_results_are_repeated_on_the_next_connection(wire: Wire) -> None:
+    wire.session.finished(1, Completed(7))
+    wire.session.leases.send_batch()
+    wire.session.finished(2, Completed(8))
+    wire.actions()
+
+    wire.reconnect()
+
+    offer = ("offer", "w1", 3, 1, (1, 2, 3, 4), {"t": 64})
+    assert wire.said() == [offer, ("complete", "t1", 1, 7), ("complete", "t2", 2, 8)]
+
+
+def test_a_large_result_is_sent_alone(wire: Wire) -> None:
+    wire.session.finished(1, Completed("large", BATCHED_BYTES_MAX + 1))
+
+    assert wire.said()[0] == ("complete", "t1", 1, "large")
