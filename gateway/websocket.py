@@ -13,9 +13,11 @@ from typing import Any
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.callers import current_caller
 from quorate.gateway.access.roles import Role
 from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.api.workers import complete_batch
 from quorate.gateway.schema import bulk, problems, requests
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
@@ -46,7 +48,7 @@ _WORKERS = (Role.WORK,)
 OPERATIONS: Mapping[str, Operation] = {
     route.name: Operation.of(route.method, route.path, route.handler, route.roles)
     for route in ROUTES
-}
+} | {"complete_batch": Operation(complete_batch, (), has_body=True, roles=_WORKERS)}
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half of that time.
@@ -289,7 +291,8 @@ class ServedConnection:
         offering = await call.parse(lambda body: requests.offering(body.value))
         await self._service.check_worker(worker_id)
         index = await self._service.sessions.offer(worker_id, offering, self._outbox)
-        return Reply({"success": True}, headers={_INDEX: str(index)})
+        offered = {"success": True, "complete_batch": self._service.rules >= BATCHES_FROM}
+        return Reply(offered, headers={_INDEX: str(index)})
 
     def _reply_problem(self, number: int, problem: Problem) -> None:
         self._service.measures.problem(problem.code)

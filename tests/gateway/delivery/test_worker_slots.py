@@ -59,6 +59,38 @@ async def test_a_standing_offer_is_filled_and_filled_again(peer: Peer, queue: st
     assert (again["data"], again["attempt"], again["progress"]) == (1, 1, None)
 
 
+async def test_a_batch_of_results_is_stored_and_brings_tasks_ahead(peer: Peer, queue: str) -> None:
+    ids = [await submit(peer, queue) for _ in range(7)]
+    await peer.offer(1, 2, ahead={"t": 2})
+    results = [[each["id"], each["lease_token"], {"n": 1}] for each in await peer.leased(2)]
+
+    reply = await peer.call("complete_batch", results=[*results, [new_id(), 999_999, None]])
+
+    assert reply == {"refused": [999_999]}
+    assert (await peer.call("task", id=ids[1]))["result"] == {"n": 1}
+    assert [lease["id"] for lease in await peer.leased(4)] == ids[2:6]
+    worker = await peer.call("worker", id=peer.worker_id)
+    assert (worker["current_tasks"], worker["leased_ahead"]) == (ids[2:4], 2)
+
+
+@pytest.mark.parametrize(
+    ("results", "error"),
+    [
+        ([], "results must be a list of 1 to 1000 items, not 0 items"),
+        ([[new_id(), 1]], "results[0] must be a list of task id, lease token and result"),
+        ([[new_id(), 1, 0], ["a", 1, 0]], "results[1] must be a UUID"),
+        ([[new_id(), 0, 0]], "results[0] must be an integer from 1"),
+        ([[new_id(), 1, bytes(1 << 19)]] * 2, "results have 1,048,586 bytes, the limit is"),
+    ],
+)
+async def test_an_invalid_batch_is_refused(peer: Peer, results: object, error: str) -> None:
+    body = {"results": results}
+
+    answer = await peer.connection.call("complete_batch", body, timeout_seconds=WAIT_SECONDS)
+
+    assert "{field} {message}".format(**answer.value["errors"][0]).startswith(error)
+
+
 async def test_a_task_is_pushed_the_moment_that_it_is_there(peer: Peer, queue: str) -> None:
     await peer.offer(1, 2)
 
