@@ -25,8 +25,7 @@ from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import Handler
-from quorate.gateway.server.http import exchange
+from quorate.gateway.server.calls import Handler, exchange
 from quorate.gateway.server.listener import EDGE, Answerer, Edge, problems_told
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of

@@ -22,9 +22,14 @@ from quorate.gateway.schema import bulk, problems, requests
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
-from quorate.gateway.server.calls import Call, Reply, answer
-from quorate.gateway.server.frame_calls import FrameCall, Operation
-from quorate.gateway.server.http import CONTENT_BYTES_MAX
+from quorate.gateway.server.calls import (
+    CONTENT_BYTES_MAX,
+    Call,
+    FrameCall,
+    Operation,
+    Reply,
+    answer,
+)
 from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, receive
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service

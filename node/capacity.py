@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import resource
 
-from quorate.gateway.server.connection_limit import ConnectionLimit
+from quorate.gateway.server.admission import ConnectionLimit
 from quorate.node.memory import memory_bytes
 
 # Files reserved for the log, snapshots, other nodes, and connections that are not counted yet.

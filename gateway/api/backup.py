@@ -15,7 +15,7 @@ from quorate.cluster.errors import StorageError
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
-from quorate.gateway.server.http import HttpCall
+from quorate.gateway.server.calls import HttpCall
 from quorate.gateway.server.service import Service
 
 MEDIA = "application/octet-stream"

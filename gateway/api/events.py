@@ -27,8 +27,8 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE
 from quorate.gateway.schema.request_bodies import check_name
 from quorate.gateway.schema.task_filters import QUEUE
-from quorate.gateway.server import http, streams
-from quorate.gateway.server.http import HttpCall
+from quorate.gateway.server import streams
+from quorate.gateway.server.calls import HttpCall, header_of, weight
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.streams import EVENT_STREAM, RETRY_MS
 
@@ -191,8 +191,8 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
         if wanted.queue is not None:
             caller.check_queue(wanted.queue)
         wanted = wanted._replace(caller=caller)
-    header = http.header_of(request)
-    if header.strip() and not http.weight(header, EVENT_STREAM):
+    header = header_of(request)
+    if header.strip() and not weight(header, EVENT_STREAM):
         raise Problem("not_acceptable", f"Accept: {header[:100]!r} does not match {EVENT_STREAM}")
     if len(service.readers) >= READERS_MAX:
         raise Problem(

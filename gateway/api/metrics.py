@@ -29,8 +29,7 @@ from quorate.cluster.state_machine.tasks.durations import BOUNDS_MS, DurationsRo
 from quorate.gateway.access.callers import check_all_queues
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import STALE
-from quorate.gateway.server import http
-from quorate.gateway.server.http import HttpCall
+from quorate.gateway.server.calls import HttpCall, header_of
 from quorate.gateway.server.measurements import OTHER, Measures
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.offload import aside
@@ -48,7 +47,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
         *(await _state_metrics(service) if service.readiness.has_caught_up else ()),
         *_gateway_metrics(service),
     ]
-    encode, content_type = exposition.choose_encoder(http.header_of(request))
+    encode, content_type = exposition.choose_encoder(header_of(request))
     body = await aside(lambda: encode(_registry(families)))
     return web.Response(body=body, headers={"Content-Type": content_type})
 

@@ -26,7 +26,7 @@ from quorate.gateway.schema.request_bodies import IDEMPOTENCY_KEY, SUBMISSION
 from quorate.gateway.schema.response_types import Answer
 from quorate.gateway.schema.submissions import HEADER
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.http import CONTENT_BYTES_MAX
+from quorate.gateway.server.calls import CONTENT_BYTES_MAX
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.frames import PATH, PROTOCOL
 

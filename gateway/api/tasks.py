@@ -7,8 +7,11 @@ accepted as a whole or not at all.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+import functools
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+
+from multidict import CIMultiDict
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.results import Answered, Committed, Consistency
@@ -42,11 +45,14 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE, Reading
 from quorate.gateway.schema.request_bodies import TASKS
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, tasks_fitting
-from quorate.gateway.server.calls import Call, Reply
+from quorate.gateway.server.calls import Call, Handler, Reply
 from quorate.gateway.server.service import Service
-from quorate.gateway.tracing.commits import traced
+from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import decode_stored, is_same
 from quorate.gateway.wire.offload import aside
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import Spans
 
 # Larger pages are built one at a time: thirty at once would block the event loop for a second.
 LIMIT_SMALL = 100
@@ -211,7 +217,29 @@ class _Data(NamedTuple):
     content_type: str
 
 
-@traced
+def _traced(handler: Handler) -> Handler:
+    """Record a span for each call of *handler*, which commits submissions."""
+
+    @functools.wraps(handler)
+    def answer(call: Call) -> Awaitable[Reply]:
+        spans = active()
+        return handler(call) if spans is None else _recorded(spans, handler, call)
+
+    return answer
+
+
+async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply:
+    with spans.commit(call.headers, call.service.node_id) as commit:
+        if commit.headers:
+            call.headers = headers = CIMultiDict(call.headers)
+            headers.update(commit.headers)
+        reply = await handler(call)
+        value = cast("dict[str, Any]", reply.value)
+        commit.describe(value, reply.headers.get("Quorate-Applied-Index"))
+        return reply
+
+
+@_traced
 async def submit(call: Call) -> Reply:
     """`POST /tasks`: 201, or 200 if this id or key was submitted before with the same body."""
     queries.nothing(call.query)
@@ -245,7 +273,7 @@ async def submitted_reply(
     return Reply(answer, 201, headers)
 
 
-@traced
+@_traced
 async def submit_batch(call: Call) -> Reply:
     """`POST /tasks/batch`: submit several tasks, and return their ids in the same order."""
     queries.nothing(call.query)

@@ -12,11 +12,10 @@ import aiohttp
 
 from quorate.cluster.errors import NoQuorum, StorageDamaged
 from quorate.cluster.snapshots.copies import save
-from quorate.gateway.client.connection import why_not
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import send_once, why_not
 from quorate.gateway.client.urls import without_password
 
 PATH = "/cluster/backup"

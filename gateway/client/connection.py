@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-import os
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Self
 
@@ -17,8 +16,7 @@ import msgpack
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.send_once import send_once
-from quorate.gateway.client.transfers import ClientSocket, Transfers
+from quorate.gateway.client.send_once import is_unauthorized, send_once, why_not
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import (
@@ -43,9 +41,9 @@ PONG_SECONDS = 15.0
 # Timeouts of large calls assume that the uplink has at least this speed.
 BYTES_PER_SECOND_MIN = 64 << 10
 CLOSE_SECONDS = 2.0
+# asyncio allocates 256 KiB for each read by default, which takes three more system calls.
+READ_BYTES_MAX = 64 << 10
 
-_UNAUTHORIZED = 401
-_UNAVAILABLE = 503
 
 OnPushed = Callable[[Pushed], None]
 
@@ -74,6 +72,41 @@ class Answer(NamedTuple):
     status: int
     value: Any
     index: int  # type: ignore[assignment]  # Log index of the state shown; use it as `min_index`.
+
+
+class ClientSocket(aiohttp.ClientWebSocketResponse):
+    """A WebSocket that calls `on_data` for each part of a message. Open it with `heartbeat` set."""
+
+    on_data: Callable[[], None] | None = None
+
+    def _on_data_received(self) -> None:  # aiohttp postpones its own ping here.
+        super()._on_data_received()
+        if self.on_data is not None:
+            self.on_data()
+
+
+class Transfers:
+    """Measures for how long unfinished messages have been arriving on a connection.
+
+    On a slow link a large message takes minutes. Timeouts must tell such a transfer from silence.
+    """
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._continued_at: float | None = None
+        # The total up to the newest data. Since then, the other side may have been silent.
+        self.seconds = 0.0
+
+    def go_on(self) -> None:
+        """Record that data has arrived."""
+        now = self._loop.time()
+        if self._continued_at is not None:
+            self.seconds += now - self._continued_at
+        self._continued_at = now
+
+    def end(self) -> None:
+        """Record that the message is complete."""
+        self._continued_at = None
 
 
 class Connection:
@@ -105,6 +138,8 @@ class Connection:
         self._packer = msgpack.Packer(default=simplified)
         self._outbox = Outbox()
         self.transfers = Transfers()
+        if hasattr(transport := socket._writer.transport, "max_size"):
+            transport.max_size = READ_BYTES_MAX
         socket.on_data = self.transfers.go_on
         self._running = asyncio.create_task(
             self._run(), name=f"connection to {without_password(url)}"
@@ -313,38 +348,6 @@ class Connection:
         for response in self._calls.values():
             if not response.done():
                 response.set_exception(lost)
-
-
-def is_unauthorized(error: BaseException) -> bool:
-    """Whether the server refused the connection because it needs a valid token."""
-    return isinstance(error, aiohttp.ClientResponseError) and error.status == _UNAUTHORIZED
-
-
-def why_not(error: BaseException, *, seconds: float) -> str:
-    """Say why a connection or request failed; *seconds* is the timeout that it had."""
-    if isinstance(error, TimeoutError):
-        return f"timed out after {seconds:g} seconds"
-    if isinstance(error, aiohttp.WSServerHandshakeError) and error.status == _UNAVAILABLE:
-        return "it answered with HTTP 503: it is starting or stopping, or has too many clients"
-    if is_unauthorized(error):
-        return "it needs a valid token: set QUORATE_TOKEN, or pass the token to the client"
-    if isinstance(error, aiohttp.WSServerHandshakeError):
-        # Callers retry even after a 404: a proxy may send one while its nodes start.
-        return (
-            f"it answered with HTTP {error.status} and did not open a WebSocket:"
-            " it is not a node, or a proxy does not forward WebSockets"
-        )
-    if isinstance(error, aiohttp.ClientResponseError):
-        return f"it answered with HTTP {error.status}"
-    if isinstance(error, aiohttp.ClientConnectorDNSError):
-        return "the host name cannot be resolved"
-    if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return f"its certificate is not trusted: {error.certificate_error}"
-    if isinstance(error, aiohttp.ClientConnectorSSLError):
-        return "the TLS handshake failed: should the URL begin with http://?"
-    if isinstance(error, OSError) and error.errno is not None:
-        return os.strerror(error.errno).lower()
-    return str(error) or type(error).__name__
 
 
 def _close_reason(message: aiohttp.WSMessage, socket: aiohttp.ClientWebSocketResponse) -> str:

@@ -14,11 +14,10 @@ from typing import Any, NamedTuple
 import aiohttp
 
 from quorate.cluster.errors import NoQuorum
-from quorate.gateway.client.connection import why_not
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import send_once, why_not
 from quorate.gateway.client.urls import without_password
 
 Object = dict[str, Any]

@@ -20,6 +20,7 @@ class Connections:
         self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
         self._credentials = credentials
         self._opened: dict[str, asyncio.Task[Connection]] = {}
+        self._ready: dict[str, Connection] = {}  # The results of these tasks.
         # Connections to stopping nodes: they get no new calls, but still receive responses.
         self.leaving: set[Connection] = set()
         self._closing: set[asyncio.Task[None]] = set()
@@ -27,6 +28,7 @@ class Connections:
     async def close(self) -> None:
         """Close all connections. A later call opens new ones."""
         opened, self._opened = self._opened, {}
+        self._ready.clear()
         pending = [opening for opening in opened.values() if not opening.done()]
         for opening in pending:
             opening.cancel()
@@ -40,10 +42,8 @@ class Connections:
 
     def get(self, url: str) -> Connection | None:
         """The open connection to a node, or None."""
-        opening = self._opened.get(url)
-        if opening is None or not opening.done() or _has_ended(opening):
-            return None
-        return opening.result()
+        connection = self._ready.get(url)
+        return None if connection is None or connection.closed.is_set() else connection
 
     async def open(self, url: str) -> Connection:
         """Return the open connection, or open one. Concurrent callers share the same attempt."""
@@ -57,17 +57,19 @@ class Connections:
         return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
 
     async def _open(self, url: str) -> Connection:
-        return await Connection.open(
+        self._ready[url] = await Connection.open(
             url,
             on_pushed=lambda pushed: self._on_pushed(url, pushed),
             credentials=self._credentials,
         )
+        return self._ready[url]
 
     def _on_pushed(self, url: str, pushed: Pushed) -> None:
         opening = self._opened.get(url)
         if pushed.kind != "leaving" or opening is None or not opening.done():
             return  # If the connection is still opening, the node refuses its first call.
         connection = self._opened.pop(url).result()
+        self._ready.pop(url, None)
         self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
         self.close_if_idle(connection)
         self._on_leaving(url)

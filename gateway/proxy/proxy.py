@@ -22,9 +22,9 @@ from yarl import URL
 from quorate.gateway.api import reports
 from quorate.gateway.api.dashboard import add_dashboard
 from quorate.gateway.api.routes import route_name
+from quorate.gateway.client.connection import ClientSocket
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.send_once import send_once
-from quorate.gateway.client.transfers import ClientSocket
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
 from quorate.gateway.proxy.tunnel import is_upgrade, tunnel
 from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of

@@ -21,10 +21,9 @@ from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server import origins, streams
+from quorate.gateway.server import streams
+from quorate.gateway.server.admission import ConnectionLimit, Turns, check_origin
 from quorate.gateway.server.bodies import Arriving, bodies
-from quorate.gateway.server.connection_limit import ConnectionLimit
-from quorate.gateway.server.turns import Turns
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
 
@@ -193,7 +192,7 @@ class Edge:
 
     end_connections: Callable[[web.Application], Awaitable[None]]  # Ends streams and WebSockets.
     note_problem: Callable[[str], None]  # Called with the code of each problem sent.
-    allowed_hosts: Collection[str] = ()  # See `origins.check`.
+    allowed_hosts: Collection[str] = ()  # See `check_origin`.
     turns: Turns = field(default_factory=Turns)
 
 
@@ -312,7 +311,7 @@ async def _answer(
     try:
         limit.check(request)
         await edge.turns.wait()
-        origins.check(request, edge.allowed_hosts)
+        check_origin(request, edge.allowed_hosts)
         return await handler(request)
     except web.HTTPException as refusal:
         problem = problems.of_http(refusal, request)

@@ -165,6 +165,21 @@ async def test_an_answer_that_does_not_come_in_time_is_lost_and_harms_no_other(
     assert (await ask(connection, "livez"))[0] == 200
 
 
+async def test_each_call_times_out_at_its_own_deadline(connection: Connection, queue: str) -> None:
+    _, task = await ask(connection, "submit", type="t", data=1, queue=queue)
+    body = {"id": task["id"], "wait": 60}
+    patient, *others = (
+        asyncio.create_task(connection.call("task", body, timeout_seconds=seconds))
+        for seconds in (50, 0.1, 0.02)
+    )
+
+    lost = await asyncio.gather(*others, return_exceptions=True)
+    await ask(connection, "cancel", id=task["id"])
+
+    assert [type(each) for each in lost] == [AnswerLost, AnswerLost]
+    assert (await patient).value["status"] == "cancelled"
+
+
 async def test_who_waits_no_longer_keeps_no_place_at_the_node(url: str, queue: str) -> None:
     connection = await Connection.open(url)
     body = {"type": "t", "data": 1, "queue": queue}

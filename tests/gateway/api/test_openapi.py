@@ -20,7 +20,7 @@ from quorate.gateway.schema.request_bodies import SUBMISSION
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.task_filters import STATUSES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.http import CONTENT_BYTES_MAX
+from quorate.gateway.server.calls import CONTENT_BYTES_MAX
 
 
 def served() -> set[tuple[str, str]]:

@@ -228,6 +228,20 @@ async def test_a_turn_that_comes_late_comes_as_long_as_others_are_answered(
     assert {one["status"] for one in told} == {"pending"}
 
 
+async def test_a_call_that_is_cancelled_when_its_turn_comes_lets_the_next_one_start(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failover, "CALLING_MAX", 1)
+    async with Client(url) as client:
+        second, third, last = (asyncio.create_task(client.call("livez")) for _ in range(3))
+        await client.call("livez")
+
+        second.cancel()
+        third.cancel()
+
+        assert (await last)["status"] == "alive"
+
+
 async def test_a_lost_answer_is_asked_for_again_with_the_same_id(url: str, queue: str) -> None:
     seen: list[dict[str, object]] = []
     async with (

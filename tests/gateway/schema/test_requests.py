@@ -355,3 +355,24 @@ def test_a_cursor_reads_back() -> None:
 @pytest.mark.parametrize("query", [{"cursor": "t17"}, {"limit": "0"}, {"status": "lost"}])
 def test_a_wrong_page_of_workers_is_named(query: dict[str, str]) -> None:
     assert complaints(lambda: queries.roster(query)).keys() == query.keys()
+
+
+@pytest.mark.parametrize(
+    "members", [{"max_attempts": True}, {"id": "x"}, {"id": None}, {"idempotency_key": ""}]
+)
+def test_a_similar_valid_submission_does_not_hide_an_error(members: dict[str, object]) -> None:
+    valid = TASK | {"max_attempts": 1, "id": ID, "idempotency_key": "k"}
+    new_task(valid)
+
+    assert complaints(lambda: new_task(valid | members)).keys() == members.keys()
+
+
+def test_equal_submissions_follow_the_defaults_format_and_rules_of_their_request() -> None:
+    kinds = {
+        submissions.new_task(TASK, {}, standard, written_in, rules=rules).kind
+        for standard in (PLAIN, SubmitDefaults(max_attempts=9))
+        for written_in in Format
+        for rules in (2, 3)
+    }
+
+    assert len(kinds) == 8

@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from quorate.gateway.server import connection_limit
-from quorate.gateway.server.connection_limit import ConnectionLimit
+from quorate.gateway.server import admission
+from quorate.gateway.server.admission import ConnectionLimit
 from quorate.gateway.server.listener import EDGE, Edge, problems_told, serve
 
 
@@ -79,7 +79,7 @@ async def test_a_client_beyond_the_limit_is_told_so_until_another_one_leaves(
 async def test_silent_clients_beyond_the_limit_do_not_keep_others_from_their_answer(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection_limit, "REFUSALS_MAX", 1)
+    monkeypatch.setattr(admission, "REFUSALS_MAX", 1)
     async with contextlib.AsyncExitStack() as stack, aiohttp.ClientSession(url) as late:
         await _connect(url, stack)
         await _connect(url, stack)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from quorate.gateway.server.turns import RECORDS_MAX, STARTS_MAX, Turns, each
+from quorate.gateway.server.admission import STARTS_MAX, Turns
+from quorate.gateway.server.turns import RECORDS_MAX, each
 
 
 async def test_only_so_many_requests_start_in_one_iteration() -> None:

@@ -201,3 +201,9 @@ def test_the_size_of_json_is_never_overestimated(
     written = json.dumps(json.loads(compact), indent=spaces, ensure_ascii=is_ascii)
 
     assert json_bytes_min(written.encode()) <= len(compact)
+
+
+@given(value=values)
+def test_data_is_packed_into_the_same_bytes_as_on_older_nodes(value: object) -> None:
+    """The state machine recognizes a repeated submission by its bytes."""
+    assert encode(value, Format.MSGPACK) == msgpack.packb(value)
