@@ -34,6 +34,7 @@ CLOCKS = {"time", "datetime"}
 RANDOMNESS = {"random", "secrets", "uuid"}
 SEAMS_OF_TIME = {
     "cluster/host.py": "the calendar from which the leader takes wall time",
+    "cluster/snapshots/fork.py": "the process that writes a snapshot pauses",
     "cluster/schedule_times.py": "computes dates from cron expressions; reads no clock",
     "node/worker/context.py": "names the type of a schedule's moment",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",

@@ -1,6 +1,7 @@
 """Takes snapshots, and deletes the log entries and older snapshots that they replace.
 
 A child process writes each snapshot from a copy of the memory, so that the event loop never waits.
+`turns.py` decides which node writes next.
 `sender.py` and `receiver.py` transfer snapshots between nodes.
 """
 
@@ -25,8 +26,10 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.fork import Pace
 from quorate.cluster.snapshots.receiver import SnapshotReceiver
 from quorate.cluster.snapshots.sender import SnapshotSender
+from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
 
 logger = logging.getLogger(__name__)
@@ -37,6 +40,8 @@ LOG_GROWTH = 0.5
 # Alternatively, the log must grow by one entry for each `BYTES_AN_ENTRY` bytes of the last
 # snapshot.
 BYTES_AN_ENTRY = 1_000
+# A node stops waiting for its turn when the log has grown by this multiple of its limit.
+OVERDUE_GROWTH = 2
 
 
 class Snapshots:
@@ -68,6 +73,8 @@ class Snapshots:
         self._taken_at_index = machine.applied_index
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
+        self._pace = Pace()
+        self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._kept: Counter[str] = Counter()  # How many callers of `kept` read each file.
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
@@ -93,25 +100,50 @@ class Snapshots:
     # Taking snapshots.
 
     def consider(self) -> None:
-        """Take a snapshot if the log has grown enough since the last one.
+        """Start a snapshot if the log has grown enough and it is this node's turn."""
+        growth = self._growth()
+        if self._is_taking():
+            self._turns.report(WRITING)
+            # Every member needs a turn before this node's next snapshot is due.
+            if growth * len(self._engine.configuration.members) > 1:
+                self._pace.hurry()
+        elif growth > OVERDUE_GROWTH:
+            self.take()
+        else:
+            self._turns.report(WAITING if growth > 1 else IDLE)
+            if self._turns.has_turn:
+                self._start()
+
+    def take(self) -> asyncio.Task[None]:
+        """Take a snapshot now, or finish the one in progress, at full speed."""
+        if not self._is_taking():
+            self._start()
+        assert self._taking is not None
+        self._pace.hurry()
+        return self._taking
+
+    def _growth(self) -> float:
+        """How much the log has grown since the last snapshot began. Above 1, the next one is due.
 
         The limit in bytes bounds disk use, the limit in entries bounds the duration of a restart.
         """
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
-        if grown > max(settings.snapshot_bytes, size * LOG_GROWTH) or (
-            entries > max(settings.snapshot_entries, size // BYTES_AN_ENTRY)
-        ):
-            self.take()
+        return max(
+            grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
+            entries / max(settings.snapshot_entries, size // BYTES_AN_ENTRY, 1),
+        )
 
-    def take(self) -> asyncio.Task[None]:
-        """Take a snapshot of the applied state, unless one is in progress."""
-        if self._taking is None or self._taking.done():
-            self._taken_at_bytes = self._log.bytes_appended
-            self._taken_at_index = self._engine.applied_index
-            self._taking = self._run(self._take())
-        return self._taking
+    def _is_taking(self) -> bool:
+        return self._taking is not None and not self._taking.done()
+
+    def _start(self) -> None:
+        self._taken_at_bytes = self._log.bytes_appended
+        self._taken_at_index = self._engine.applied_index
+        self._pace = Pace()
+        self._taking = self._run(self._take())
+        self._turns.report(WRITING)
 
     async def _take(self) -> None:
         index = self._engine.applied_index
@@ -152,8 +184,8 @@ class Snapshots:
 
     async def _name_since(self, index: int) -> str:
         """The newest snapshot. If it lacks the entry *index*, a new one is taken first."""
-        if self._newest_index() < index and self._taking is not None:
-            await asyncio.shield(self._taking)  # This snapshot may lack the entry.
+        if self._newest_index() < index and self._is_taking():
+            await asyncio.shield(self.take())  # This snapshot may lack the entry.
         if self._newest_index() < index:
             self._error = None
             await asyncio.shield(self.take())
@@ -169,6 +201,7 @@ class Snapshots:
         for frame in file.frames(file.contents(place, codec.dump_state_machine(self._machine))):
             reach("snapshot.before_frame")
             yield frame
+            self._pace.pause()
 
     async def _cut(self, index: int) -> None:
         """Delete what the snapshot at *index* replaces: log segments and older snapshots."""
@@ -190,23 +223,25 @@ class Snapshots:
                 reach("snapshot.before_older_removed")
                 await self._loop.run_in_executor(self._thread, self._storage.remove, name)
 
-    # Transfers.
+    # Other nodes.
 
     def send(self, peer: str) -> None:
         """Start sending the newest snapshot to *peer*, unless a transfer is in progress."""
         self._sender.send(peer)
 
     def peer_disconnected(self, peer: str) -> None:
-        """Cancel transfers to and from *peer*."""
+        """Cancel transfers to and from *peer*, and its turn."""
+        self._turns.peer_disconnected(peer)
         self._sender.peer_disconnected(peer)
         self._receiver.peer_disconnected(peer)
 
     def leader_changed(self) -> None:
-        """Cancel a transfer from a former leader."""
+        """Cancel a transfer from a former leader, and the turns that it gave out."""
+        self._turns.leader_changed()
         self._receiver.leader_changed()
 
     def message(self, peer: str, content: Any) -> None:
-        """Process a message about a transfer.
+        """Process a message about a transfer or a turn.
 
         Raises:
             WireError: it is invalid.
@@ -216,6 +251,8 @@ class Snapshots:
                 self._receiver.message(peer, content)
             case ["got" | "stop", *_]:
                 self._sender.message(peer, content)
+            case ["stage" | "turn", *_]:
+                self._turns.message(peer, content)
             case _:
                 raise WireError(f"invalid message about a snapshot: {content!r:.80}")
 

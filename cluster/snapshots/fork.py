@@ -9,14 +9,18 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import gc
+import mmap
 import os
 import signal
 import sys
+import time
 import warnings
 from collections.abc import Callable
 
 from quorate.cluster.errors import StorageError
 
+PACED_SHARE = 0.25  # The share of one processor core that a paced child uses.
+UNPACED_SECONDS = 0.25  # A child may use this much processor time before it pauses.
 _NICENESS = 10
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
 _DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more.
@@ -24,6 +28,35 @@ _POLL_SECONDS = 0.02
 _OS_ERROR = 100  # The child's exit status after an OSError is this number plus its `errno`.
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+class Pace:
+    """Slows a child down, until the parent needs the result.
+
+    A low priority is not enough. It has no effect on processes in other sessions or containers.
+    The child also competes for caches and the disk, and copies each page of memory that it reads,
+    because Python updates reference counts.
+    """
+
+    def __init__(self) -> None:
+        self._parent = os.getpid()
+        self._started = time.monotonic()
+        self._is_urgent = mmap.mmap(-1, 1)  # Parent and child share this byte.
+
+    def hurry(self) -> None:
+        """In the parent: let the child continue at full speed."""
+        self._is_urgent[0] = 1
+
+    def pause(self) -> None:
+        """In the child: sleep if it has used more than its share. The parent never sleeps."""
+        while self.is_ahead(time.process_time()):
+            time.sleep(_POLL_SECONDS)
+
+    def is_ahead(self, cpu_seconds: float) -> bool:
+        """Whether this process must pause after it has used *cpu_seconds*."""
+        if self._is_urgent[0] or os.getpid() == self._parent:
+            return False
+        return cpu_seconds > UNPACED_SECONDS + (time.monotonic() - self._started) * PACED_SHARE
 
 
 async def run(work: Callable[[], None], *, what: str) -> None:

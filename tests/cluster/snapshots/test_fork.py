@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 
@@ -25,3 +26,30 @@ async def test_any_other_failure_is_reported_with_the_exit_status() -> None:
 
     with pytest.raises(StorageError, match="exited with status 3"):
         await fork.run(write, what="the file")
+
+
+async def test_a_child_pauses_only_after_it_has_used_more_than_its_share() -> None:
+    pace = fork.Pace()
+
+    def check() -> None:
+        assert not pace.is_ahead(fork.UNPACED_SECONDS)
+        assert pace.is_ahead(3_600)
+
+    await fork.run(check, what="the file")
+
+
+def test_the_parent_never_pauses() -> None:
+    assert not fork.Pace().is_ahead(3_600)
+
+
+async def test_the_parent_can_hurry_a_child_that_already_runs() -> None:
+    pace = fork.Pace()
+
+    def wait() -> None:
+        while pace.is_ahead(3_600):
+            os.sched_yield()
+
+    asyncio.get_running_loop().call_soon(pace.hurry)  # This runs after the fork.
+
+    async with asyncio.timeout(30):
+        await fork.run(wait, what="the file")

@@ -1,0 +1,128 @@
+"""Measures how much snapshots of a million waiting tasks slow down the workers.
+
+The snapshots become due on all three nodes at the same time, which is the worst case.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Callable
+from contextlib import chdir
+from pathlib import Path
+from typing import NamedTuple
+
+from comparison import task_log
+from comparison.processes import HOST, children, clean_up_on_sigterm, in_new_directory
+from comparison.quorate_queue import Queue
+from comparison.servers import Node, start_quorate
+from comparison.workloads import fill, workers
+
+from benchmarks.results import Result, say
+from quorate import Client
+
+# The log's limit is set so high that no snapshot is due while the tasks are submitted.
+LOG_BYTES_A_TASK = 300
+PADDING = "x" * 500_000
+SAMPLE_SECONDS = 0.05
+BASELINE_SECONDS = 5
+SNAPSHOT_SECONDS_MAX = 45
+
+
+class Sample(NamedTuple):
+    """A short part of the drain."""
+
+    seconds: float
+    tasks: int
+    writers: int  # How many nodes were writing a snapshot.
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tasks", type=int, default=1_000_000)
+    tasks = parser.parse_args().tasks
+    if tasks < 1:
+        parser.error(f"--tasks must be at least 1, not {tasks}")
+    clean_up_on_sigterm()
+    with in_new_directory() as processes, chdir(processes.directory):
+        limit = {"QUORATE_SNAPSHOT_BYTES": tasks * LOG_BYTES_A_TASK}
+        nodes = start_quorate(processes, [sys.executable, "-m", "quorate"], limit)
+        result = summarize(asyncio.run(measure(nodes, tasks))).report()
+    print(json.dumps({"drain_ratio_during_snapshots": result}))
+    sys.exit(0 if result["met"] else 1)
+
+
+async def measure(nodes: list[Node], tasks: int) -> list[Sample]:
+    """Sample a drain before, during and after the snapshots."""
+    queue = Queue([node.port for node in nodes])
+    say(f"submitting {tasks:,} tasks")
+    await fill(queue, tasks)
+    await queue.close()
+    say("draining")
+    with workers(queue, "drain"):
+        await asyncio.sleep(1)  # The second worker may still be starting.
+        samples = await sample(nodes, tasks, BASELINE_SECONDS)
+        if count_writers(nodes) or count_finished():
+            raise RuntimeError("a snapshot began too early: increase --tasks or LOG_BYTES_A_TASK")
+        await make_snapshots_due(nodes)
+        samples += await sample(
+            nodes, tasks, SNAPSHOT_SECONDS_MAX, until=lambda: count_finished() == len(nodes)
+        )
+        return samples + await sample(nodes, tasks, BASELINE_SECONDS)
+
+
+async def make_snapshots_due(nodes: list[Node]) -> None:
+    """Fill the log with large tasks that no worker takes."""
+    async with Client(f"http://{HOST}:{nodes[0].port}") as client:
+        while not count_writers(nodes) and not count_finished():
+            await client.submit("benchmark.padding", PADDING)
+
+
+async def sample(
+    nodes: list[Node], tasks: int, seconds: float, *, until: Callable[[], bool] = lambda: False
+) -> list[Sample]:
+    """Take samples for *seconds*, or until all *tasks* have started."""
+    samples = []
+    moment, count = time.monotonic(), task_log.count()
+    end = moment + seconds
+    while moment < end and count < tasks and not until():
+        await asyncio.sleep(SAMPLE_SECONDS)
+        now, started = time.monotonic(), task_log.count()
+        samples.append(Sample(now - moment, started - count, count_writers(nodes)))
+        moment, count = now, started
+    return samples
+
+
+def count_writers(nodes: list[Node]) -> int:
+    return sum(bool(children(node.pid)) for node in nodes)
+
+
+def count_finished() -> int:
+    """How many nodes have a snapshot."""
+    return len({path.parent for path in Path().glob("*/*.snapshot")})
+
+
+def summarize(samples: list[Sample]) -> Result:
+    during = [each for each in samples if each.writers]
+    without = [each for each in samples if not each.writers]
+    if not during or not without:
+        sys.exit("The drain was too short to compare its speeds. Increase --tasks.")
+    details = {
+        "during_per_second": round(rate(during)),
+        "without_per_second": round(rate(without)),
+        "snapshots_s": round(sum(each.seconds for each in during), 1),
+        "snapshots_finished": count_finished(),
+        "writers_max": max(each.writers for each in during),
+    }
+    return Result(value=rate(during) / rate(without), bar=0.8, is_floor=True, details=details)
+
+
+def rate(samples: list[Sample]) -> float:
+    return sum(each.tasks for each in samples) / sum(each.seconds for each in samples)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,88 @@
+"""Lets the nodes write their snapshots one after another, so that a majority keeps its speed.
+
+Each node reports its stage to the leader. When no node is writing, the leader gives the turn to the
+node that has waited longest. Nothing here is stored, and safety must not depend on it: after a
+change of leader, two nodes may write at once.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.cluster.errors import WireError
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.transport.wire import Channel
+
+TURNS_FROM = 3  # Programs that support only older rules reject the messages about turns.
+
+# The stages of a node.
+IDLE = "idle"
+WAITING = "waiting"
+WRITING = "writing"
+
+
+class SnapshotTurns:
+    """Asks for this node's turn. On the leader, it also gives out the turns."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._reported = IDLE
+        self.has_turn = False  # Whether this node was waiting, and may start now.
+        # On the leader: the nodes that are not idle, in the order of their reports.
+        self._stages: dict[str, str] = {}
+
+    def report(self, stage: str) -> None:
+        """Note this node's current stage. Called often; only changes are sent."""
+        if stage != self._reported:
+            self._reported = stage
+            self.has_turn = False
+            self._tell_leader(stage)
+        if self._stages and WRITING not in self._stages.values():
+            self._give_turn(next(iter(self._stages)))
+
+    def leader_changed(self) -> None:
+        """Forget all turns. The next `report` informs the new leader."""
+        self._stages.clear()
+        self._reported = IDLE
+        self.has_turn = False
+
+    def peer_disconnected(self, peer: str) -> None:
+        """Stop waiting for *peer*."""
+        self._stages.pop(peer, None)
+
+    def message(self, peer: str, content: list[Any]) -> None:
+        """Process a follower's report, or the leader's permission to start.
+
+        Raises:
+            WireError: it is invalid.
+        """
+        match content:
+            case ["stage", stage] if stage in (IDLE, WAITING, WRITING):
+                self._note(peer, stage)
+            case ["turn"]:
+                self.has_turn = self._reported == WAITING
+            case _:
+                raise WireError(f"invalid message about turns for snapshots: {content!r:.80}")
+        self._driver.wake()
+
+    def _tell_leader(self, stage: str) -> None:
+        leader = self._driver.leader_connection
+        if self._engine.is_leader:
+            self._note(self._engine.node_id, stage)
+        elif leader and leader.greeting and leader.greeting.machine_version >= TURNS_FROM:
+            self._driver.tell(leader.peer, ["stage", stage], channel=Channel.SNAPSHOT)
+        elif leader:
+            self.has_turn = stage == WAITING
+
+    def _note(self, node_id: str, stage: str) -> None:
+        self._stages.pop(node_id, None)
+        if stage != IDLE:
+            self._stages[node_id] = stage
+
+    def _give_turn(self, node_id: str) -> None:
+        self._stages[node_id] = WRITING
+        if node_id == self._engine.node_id:
+            self.has_turn = True
+        else:
+            self._driver.tell(node_id, ["turn"], channel=Channel.SNAPSHOT)
