@@ -1,9 +1,8 @@
-"""Build hook: compiles the state machine to C if the host has a compiler.
+"""Build hook: compiles the busiest modules to C if the host has a compiler.
 
-Every node runs the state machine for every task. Compiled by mypyc it takes half the time; without
-a compiler it runs interpreted. The compiled modules are installed in a separate package, with a
-digest of the sources. They are used only while this digest matches the installed sources
-(`cluster/compiled.py`).
+Without a compiler, these modules run interpreted. The compiled modules are installed in a separate
+folder, with a hash of their sources and of all sources that they import. They are used only while
+this hash matches the installed sources (`cluster/compiled.py`).
 """
 
 from __future__ import annotations
@@ -23,9 +22,8 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 ROOT = Path(__file__).resolve().parent
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
-NEEDED = ("msgpack>=1.1,<2",)  # What the state machine imports, for `_try_out`.
 # Only the modules that process every task. The others gain little from compilation.
-MODULES = (
+STATE_MACHINE = (
     *("event_history", "events", "machine", "model", "new_task", "sharded_dict", "sorted_records"),
     *("state", "versions"),
     *(
@@ -51,12 +49,27 @@ MODULES = (
         "tasks.type_options",
     ),
 )
-SOURCES = "quorate/cluster/state_machine"
+CLUSTER = (
+    *("codec", "crash_points"),
+    *("replication.admission", "replication.leader", "replication.proposals"),
+)
+MODULES = (
+    *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
+    *(f"quorate.cluster.{name}" for name in CLUSTER),
+)
+IMPORTS = f"""
+import importlib
+for name in {MODULES}:
+    importlib.import_module(name)
+"""
+LIST_SOURCES = """
+import os, sys, quorate
+for name, module in sys.modules.items():
+    if name.startswith("quorate."):
+        print(os.path.relpath(module.__file__, quorate.__path__[0]))
+"""
 TRIAL = """
-from importlib import import_module
 from inspect import isfunction
-for name in {modules}:
-    import_module("quorate.cluster.state_machine." + name)
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.machine import StateMachine
 assert not isfunction(StateMachine.apply_entry), "the sources were imported"
@@ -65,22 +78,23 @@ StateMachine().apply_entry((Tick(),), index=1, term=1, cluster_time_ms=1, wall_t
 
 
 class CustomBuildHook(BuildHookInterface[Any]):
-    """Adds the compiled state machine to a wheel, also to that of an editable installation."""
+    """Adds the compiled modules to a wheel, also to that of an editable installation."""
 
     def dependencies(self) -> list[str]:
-        return [*COMPILER, *NEEDED] if self._why_not() == "" else []
+        # The build imports the modules, so it needs Quorate's own dependencies too.
+        return [*COMPILER, *self.metadata.core.dependencies] if self._why_not() == "" else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         reason = self._why_not()
         if reason:
-            self.app.display_info(f"The state machine will run interpreted: {reason}")
+            self.app.display_info(f"Quorate will run interpreted: {reason}")
             return
         try:
             self._built = Path(tempfile.mkdtemp(prefix="quorate-build-"))
             files = _compile(self._built)
             _try_out(self._built, files)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - compilation is optional.
-            self.app.display_warning(f"The state machine will run interpreted: {error}")
+            self.app.display_warning(f"Quorate will run interpreted: {error}")
             return
         build_data["pure_python"] = False
         build_data["infer_tag"] = True
@@ -110,14 +124,15 @@ def _compile(scratch: Path) -> dict[str, str]:
     from setuptools import Distribution  # noqa: PLC0415
 
     compiled = _compiled()
-    sources = [f"{SOURCES}/{name.replace('.', '/')}.py" for name in MODULES]
+    sources = [f"{name.replace('.', '/')}.py" for name in MODULES]
     options = [
         "--config-file=",
         "--ignore-missing-imports",
         "--follow-imports=silent",  # `make check` reports the type errors of all other modules.
         f"--cache-dir={scratch / 'cache'}",
     ]
-    digest = compiled.digest(ROOT / SOURCES)
+    imported = _run(IMPORTS + LIST_SOURCES, scratch, **{compiled.INTERPRETED: "1"}).splitlines()
+    fingerprint = compiled.fingerprint(ROOT / "quorate", imported)
     before = Path.cwd()
     os.chdir(ROOT)
     try:
@@ -138,16 +153,13 @@ def _compile(scratch: Path) -> dict[str, str]:
         command.run()
     finally:
         os.chdir(before)
-    if compiled.digest(ROOT / SOURCES) != digest:
-        raise RuntimeError("the sources changed during compilation")
     built = scratch / compiled.SOURCES
-    built.write_text(digest)
+    built.write_text(fingerprint)
     files = {str(built): f"{compiled.PACKAGE}/{compiled.SOURCES}"}
-    modules = scratch / "lib" / SOURCES
     for path in (scratch / "lib").rglob(f"*{sysconfig.get_config_var('EXT_SUFFIX')}"):
-        is_library = path.name.startswith(compiled.LIBRARY)
-        inside = "" if is_library else f"{compiled.PACKAGE}/{path.parent.relative_to(modules)}/"
-        files[str(path)] = f"{inside}{path.name}"
+        name = ".".join(path.relative_to(scratch / "lib").parts)
+        is_library = name.startswith(compiled.LIBRARY)
+        files[str(path)] = name if is_library else f"{compiled.PACKAGE}/{name}"
     if len(files) != len(MODULES) + 2:
         raise RuntimeError(f"compilation gave {len(files)} files for {len(MODULES)} modules")
     return files
@@ -163,16 +175,23 @@ def _try_out(scratch: Path, files: dict[str, str]) -> None:
     for built, place in files.items():
         (site / place).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(built, site / place)
-    tried = subprocess.run(  # noqa: S603 - runs our own code with this interpreter.
-        [sys.executable, "-B", "-c", TRIAL.format(modules=MODULES)],
-        # pip adds the build dependencies only to this process's `sys.path`, so pass them on.
-        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(site), str(ROOT), *sys.path])},
+    _run(IMPORTS + TRIAL, site)
+
+
+def _run(program: str, site: Path, **environment: str) -> str:
+    """Run a Python program that can import Quorate and the modules in *site*. Return its output."""
+    # pip adds the build dependencies only to this process's `sys.path`, so pass them on.
+    path = os.pathsep.join([str(site), str(ROOT), *sys.path])
+    done = subprocess.run(  # noqa: S603 - runs our own code with this interpreter.
+        [sys.executable, "-B", "-c", program],
+        env={**os.environ, **environment, "PYTHONPATH": path},
         capture_output=True,
         text=True,
         check=False,
     )
-    if tried.returncode:
-        raise RuntimeError(f"the compiled modules do not work: {tried.stderr.strip()[-500:]}")
+    if done.returncode:
+        raise RuntimeError(f"the modules do not work: {done.stderr.strip()[-500:]}")
+    return done.stdout
 
 
 def _compiled() -> ModuleType:

@@ -22,7 +22,7 @@ from typing import Any
 
 from benchmarks.machine_parts.measures import measure_flow_control, measure_million, measure_speed
 from benchmarks.results import Results, say
-from quorate.cluster import compiled, state_machine
+from quorate.cluster import compiled
 
 MEASUREMENTS: tuple[tuple[tuple[str, ...], Callable[[int], Results]], ...] = (
     (("apply_us_per_task", "apply_growth"), measure_speed),
@@ -53,7 +53,7 @@ def main() -> int:
         "conditions": {
             "processors": os.cpu_count(),
             "python": platform.python_version(),
-            "machine": "compiled" if compiled.available(state_machine) else "interpreted",
+            "machine": "compiled" if compiled.is_available() else "interpreted",
             "kernel": platform.release(),
             "load_average_before": load_before[0],
         },

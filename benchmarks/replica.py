@@ -39,7 +39,7 @@ from benchmarks.speeds import (
     measure_single,
 )
 from benchmarks.stock import STOCK_KEYS, measure_stock
-from quorate.cluster import compiled, state_machine
+from quorate.cluster import compiled
 
 MACHINES = ("noop", "real")
 SECONDS_MAX = 600.0  # A measurement that takes longer is considered hung.
@@ -101,7 +101,7 @@ async def _measure(
         "conditions": {
             "processors": os.cpu_count(),
             "python": platform.python_version(),
-            "machine": "compiled" if compiled.available(state_machine) else "interpreted",
+            "machine": "compiled" if compiled.is_available() else "interpreted",
             "kernel": platform.release(),
             "load_average_before": load_before[0],
         },

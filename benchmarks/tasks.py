@@ -23,7 +23,7 @@ import uvloop
 
 from benchmarks.results import Results, say
 from benchmarks.task_cluster.measures import KEYS, MEASUREMENTS, QUICK, TaskEffort
-from quorate.cluster import compiled, state_machine
+from quorate.cluster import compiled
 
 SECONDS_MAX = 600.0  # A measurement that takes longer is considered hung.
 
@@ -60,7 +60,7 @@ async def _measure(keys: frozenset[str], effort: TaskEffort) -> dict[str, Any]:
         "conditions": {
             "processors": os.cpu_count(),
             "python": platform.python_version(),
-            "machine": "compiled" if compiled.available(state_machine) else "interpreted",
+            "machine": "compiled" if compiled.is_available() else "interpreted",
             "kernel": platform.release(),
             "load_average_before": load_before,
         },

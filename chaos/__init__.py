@@ -6,7 +6,7 @@ if __name__ == "chaos":  # Programs written for Quorate 0.1.0 import this packag
     _IS_FORMER_NAME = True
     __path__ = former_names.path_of(__name__, __path__)
 else:
-    from quorate.cluster import compiled, state_machine
+    from quorate.cluster import compiled
 
-    # Planted bugs replace functions of the state machine. This is not possible in compiled modules.
-    compiled.forgo(state_machine)
+    # Planted bugs replace functions of the product. This is not possible in compiled modules.
+    compiled.forgo()

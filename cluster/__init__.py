@@ -6,7 +6,3 @@ if __name__ == "cluster":
 
     _IS_FORMER_NAME = True
     __path__ = former_names.path_of(__name__, __path__)
-else:
-    from quorate.cluster import compiled, state_machine
-
-    compiled.prefer(state_machine)

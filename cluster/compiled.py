@@ -1,89 +1,98 @@
-"""Selects the compiled state machine, if it was built from exactly the installed sources.
+"""Selects the compiled modules, if they were built from exactly the installed sources.
 
-mypyc compiles the sources in `cluster/state_machine` (`hatch_build.py`). Both forms produce the
+mypyc compiles the modules that every task passes through (`hatch_build.py`). Both forms produce the
 same state from the same log, byte for byte. If a source file differs in one character from what was
-compiled, the sources are used instead.
+compiled, the sources are used instead. One process never uses both forms.
 """
 
 from __future__ import annotations
 
-import importlib
-import importlib.util
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Sequence
+from functools import cached_property
 from hashlib import blake2b
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
+from importlib.util import find_spec, spec_from_file_location
 from pathlib import Path
-from types import ModuleType
 
-GROUP = "quorate_state_machine"
+GROUP = "quorate_compiled"
 LIBRARY = f"{GROUP}__mypyc"  # Contains the code of all modules, for fast calls between them.
-PACKAGE = "quorate_compiled"  # The installed package with the extension module of each source.
-SOURCES = "SOURCES"  # The file in that package with the digest of the compiled sources.
+PACKAGE = "quorate_compiled"  # The installed folder with the extension module of each source.
+SOURCES = "SOURCES"  # The file in that folder with the result of `fingerprint`.
 INTERPRETED = "QUORATE_INTERPRETED"  # If set, the compiled form is neither built nor used.
 
 
-def digest(directory: Path) -> str:
-    """A hash of the names and contents of all source files."""
-    found = blake2b(digest_size=16)
-    for path in sorted(directory.rglob("*.py")):
-        content = path.read_bytes()
-        found.update(f"{path.relative_to(directory).as_posix()} {len(content)}\n".encode())
-        found.update(content)
-    return found.hexdigest()
+def fingerprint(root: Path, sources: Iterable[str]) -> str:
+    """A line with the hash of the *sources* in the folder *root*, then a line with each name."""
+    names = sorted(sources)
+    digest = blake2b(digest_size=16)
+    for name in names:
+        content = (root / name).read_bytes()
+        digest.update(len(content).to_bytes(8) + content)
+    return "\n".join([digest.hexdigest(), *names])
 
 
-def available(package: ModuleType) -> str | None:
-    """The directory of the compiled modules; None if they do not match or are disabled."""
-    if os.environ.get(INTERPRETED):
-        return None
-    spec, library = importlib.util.find_spec(PACKAGE), importlib.util.find_spec(LIBRARY)
-    # A module is missing if there is no compiled form for this Python.
-    if spec is None or library is None or library.origin is None:
-        return None
-    for place in spec.submodule_search_locations or ():
-        directory = Path(place).resolve()
-        if Path(library.origin).resolve().parent != directory.parent:
-            continue  # The modules and the library are from different builds.
+class Finder:
+    """Makes Python import compiled modules instead of their sources in the folder *root*."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._is_used = False
+        self._is_forgone = False
+
+    def find_spec(
+        self, name: str, _path: Sequence[str] | None = None, _target: object = None
+    ) -> ModuleSpec | None:
+        """The compiled form of the module *name*, or None. Python's import system calls this."""
+        if not name.startswith("quorate.") or self._folder is None:
+            return None
+        file = self._folder / f"{name}{EXTENSION_SUFFIXES[0]}"
+        if not file.exists() or not self.is_compiled():
+            return None
+        self._is_used = True
+        return spec_from_file_location(name, file)
+
+    def is_available(self) -> bool:
+        """Whether a new process would use compiled modules."""
+        return self._is_current
+
+    def is_compiled(self) -> bool:
+        """Whether this process uses compiled modules."""
+        return not self._is_forgone and self._is_current
+
+    def forgo(self) -> None:
+        """Import the sources, which can be patched at run time.
+
+        This has no effect after a compiled module was imported.
+        """
+        self._is_forgone = not self._is_used
+
+    @cached_property
+    def _folder(self) -> Path | None:
+        """The folder with the compiled modules; None if there are none for this Python."""
+        library = None if os.environ.get(INTERPRETED) else find_spec(LIBRARY)
+        if library is None or library.origin is None:
+            return None
+        return Path(library.origin).with_name(PACKAGE)
+
+    @cached_property
+    def _is_current(self) -> bool:
+        if self._folder is None:
+            return False
         try:
-            built_of = (directory / SOURCES).read_bytes()
-        except OSError:
-            continue
-        if built_of == digest(Path(package.__path__[-1])).encode():
-            return str(directory)
-    return None
+            built_from = (self._folder / SOURCES).read_text()
+            return built_from == fingerprint(self._root, built_from.splitlines()[1:])
+        except (OSError, ValueError):
+            return False
 
 
-def prefer(package: ModuleType) -> None:
-    """Make *package* import its compiled modules, if they match its sources.
-
-    Modules that are not compiled are still imported from the sources.
-    """
-    if (place := available(package)) is not None:
-        for each in _with_subpackages(package):
-            inside = each.__name__[len(package.__name__) :].replace(".", "/")
-            each.__path__.insert(0, f"{place}{inside}")
+_finder = Finder(Path(__file__).parents[1])
+is_available = _finder.is_available
+is_compiled = _finder.is_compiled
+forgo = _finder.forgo
 
 
-def forgo(package: ModuleType) -> None:
-    """Make *package* import its sources, which can be patched at run time.
-
-    This has no effect after one of its modules was imported: the two forms cannot be mixed.
-    """
-    packages = list(_with_subpackages(package))
-    names = {each.__name__ for each in packages}
-    if not any(name.startswith(f"{package.__name__}.") for name in sys.modules.keys() - names):
-        for each in packages:
-            del each.__path__[:-1]
-
-
-def is_compiled(package: ModuleType) -> bool:
-    """Whether *package* uses compiled modules."""
-    return len(package.__path__) > 1
-
-
-def _with_subpackages(package: ModuleType) -> Iterator[ModuleType]:
-    """*package* and its subpackages, which contain no further packages."""
-    yield package
-    for path in sorted(Path(package.__path__[-1]).glob("*/__init__.py")):
-        yield importlib.import_module(f"{package.__name__}.{path.parent.name}")
+def prefer() -> None:
+    """From now on, import the compiled modules if they match the sources."""
+    sys.meta_path.insert(0, _finder)

@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quorate.cluster import state_machine
 from quorate.cluster.compiled import is_compiled
 from quorate.cluster.errors import NotCaughtUp, NotCommitted, QuorateError, StorageDamaged
 from quorate.cluster.replica import Replica
@@ -95,7 +94,7 @@ async def _run(settings: NodeSettings) -> int:
         announce(listening=str(settings.http))
         _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, _own_raft(settings))
         _warn(settings)
-        _log.debug("state machine: %s", "compiled" if is_compiled(state_machine) else "interpreted")
+        _log.debug("state machine: %s", "compiled" if is_compiled() else "interpreted")
         comparing = asyncio.create_task(_compare_members(replica, settings.replica.members))
         try:
             failure = await unless_set(asked_to_stop, replica.wait_failed())

@@ -8,6 +8,8 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
+from quorate.cluster import compiled as _compiled
+
 if TYPE_CHECKING:
     from quorate.cluster.errors import (
         NoQuorum,
@@ -71,6 +73,8 @@ __all__ = [
 ]
 
 _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
+
+_compiled.prefer()
 
 
 def __getattr__(name: str) -> Any:

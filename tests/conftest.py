@@ -15,15 +15,15 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from quorate.cluster import compiled, state_machine
+from quorate.cluster import compiled
 
 # Tests use the sources in their own process, because they may replace functions and measure
 # coverage. Processes that tests start use the installed form, as users do.
 # `tests/cluster/state_machine` runs with both forms.
 if os.environ.get("QUORATE_TEST_COMPILED"):
-    assert compiled.is_compiled(state_machine), "nothing was compiled of these sources"
+    assert compiled.is_compiled(), "nothing was compiled of these sources"
 else:
-    compiled.forgo(state_machine)
+    compiled.forgo()
 
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.local.cluster import LocalCluster, LocalSettings

@@ -5,10 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from importlib.machinery import EXTENSION_SUFFIXES
 from inspect import isfunction
 from pathlib import Path
-from types import ModuleType
 
 import pytest
 
@@ -20,106 +19,76 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
-def package(tmp_path: Path) -> ModuleType:
-    """A package with one source file."""
-    sources = tmp_path / "sources"
-    sources.mkdir()
-    (sources / "machine.py").write_text("FORM = 'source'\n")
-    made = ModuleType("quorate_made_here")
-    made.__path__ = [str(sources)]
-    return made
-
-
-@pytest.fixture
-def place(tmp_path: Path, package: ModuleType, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The installation directory of the compiled modules of *package*."""
-    monkeypatch.setattr(compiled, "PACKAGE", "quorate_compiled_here")
+def finder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> compiled.Finder:
+    """A finder for the compiled module `machine`, which imports the source `commands`."""
     monkeypatch.setattr(compiled, "LIBRARY", "quorate_library_here")
     monkeypatch.delenv(compiled.INTERPRETED, raising=False)
-    found = tmp_path / "site" / "quorate_compiled_here"
-    found.mkdir(parents=True)
-    (found / "SOURCES").write_text(compiled.digest(Path(package.__path__[0])))
-    (found.parent / "quorate_library_here.py").touch()
-    monkeypatch.syspath_prepend(found.parent)
-    yield found
-    sys.modules.pop("quorate_compiled_here", None)
+    sources = ("machine.py", "commands.py")
+    for name in (*sources, "quorate_library_here.py"):
+        (tmp_path / name).write_text("FORM = 'source'\n")
+    folder = tmp_path / compiled.PACKAGE
+    folder.mkdir()
+    (folder / compiled.SOURCES).write_text(compiled.fingerprint(tmp_path, sources))
+    (folder / f"quorate.machine{EXTENSION_SUFFIXES[0]}").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    return compiled.Finder(tmp_path)
 
 
-def test_what_was_built_of_these_sources_is_found_first(package: ModuleType, place: Path) -> None:
-    sources = package.__path__[0]
-    compiled.prefer(package)
-
-    assert list(package.__path__) == [str(place), sources]
-    assert compiled.is_compiled(package)
+def test_only_the_compiled_modules_are_found(finder: compiled.Finder) -> None:
+    assert finder.find_spec("quorate.machine") is not None
+    assert finder.find_spec("quorate.commands") is None
 
 
-@pytest.mark.parametrize("change", ["FORM = 'changed'\n", "FORM = 'source' \n"])
-def test_a_source_that_was_changed_since_runs_itself(
-    package: ModuleType, place: Path, change: str
+@pytest.mark.parametrize("name", ["machine.py", "commands.py"])
+def test_after_a_change_the_sources_run(finder: compiled.Finder, tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_text("FORM = 'source' \n")
+
+    assert finder.find_spec("quorate.machine") is None
+
+
+@pytest.mark.parametrize(
+    "name", ["commands.py", "quorate_library_here.py", f"{compiled.PACKAGE}/{compiled.SOURCES}"]
+)
+def test_the_sources_run_if_a_file_is_missing(
+    finder: compiled.Finder, tmp_path: Path, name: str
 ) -> None:
-    Path(package.__path__[0], "machine.py").write_text(change)
-    compiled.prefer(package)
+    (tmp_path / name).unlink()
 
-    assert place.is_dir()
-    assert not compiled.is_compiled(package)
+    assert finder.find_spec("quorate.machine") is None
 
 
-@pytest.mark.usefixtures("place")
-def test_a_source_that_came_since_counts(package: ModuleType) -> None:
-    Path(package.__path__[0], "another.py").touch()
-    compiled.prefer(package)
-
-    assert not compiled.is_compiled(package)
-
-
-@pytest.mark.usefixtures("place")
-def test_who_asks_for_the_sources_has_them(
-    package: ModuleType, monkeypatch: pytest.MonkeyPatch
+def test_a_variable_selects_the_sources(
+    finder: compiled.Finder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(compiled.INTERPRETED, "1")
-    compiled.prefer(package)
 
-    assert not compiled.is_compiled(package)
-
-
-@pytest.mark.usefixtures("place")
-def test_who_needs_the_sources_must_come_first(
-    package: ModuleType, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    compiled.prefer(package)
-    compiled.forgo(package)
-    assert not compiled.is_compiled(package)
-
-    compiled.prefer(package)
-    monkeypatch.setitem(sys.modules, f"{package.__name__}.machine", ModuleType("machine"))
-    compiled.forgo(package)
-    assert compiled.is_compiled(package)
+    assert finder.find_spec("quorate.machine") is None
 
 
-def test_nothing_is_built_where_nothing_was_installed(package: ModuleType) -> None:
-    compiled.prefer(package)
+def test_a_process_can_select_the_sources(finder: compiled.Finder) -> None:
+    finder.forgo()
 
-    assert not compiled.is_compiled(package)
+    assert finder.find_spec("quorate.machine") is None
+    assert finder.is_available()
 
 
-@pytest.mark.usefixtures("place")
+def test_a_process_never_mixes_both_forms(finder: compiled.Finder) -> None:
+    finder.find_spec("quorate.machine")
+
+    finder.forgo()
+
+    assert finder.is_compiled()
+
+
 def test_the_library_of_another_build_is_not_mixed_in(
-    package: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    finder: compiled.Finder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other = tmp_path / "other"
     other.mkdir()
     (other / "quorate_library_here.py").touch()
     monkeypatch.syspath_prepend(other)
-    compiled.prefer(package)
 
-    assert not compiled.is_compiled(package)
-
-
-def test_what_cannot_be_read_is_not_there(package: ModuleType, place: Path) -> None:
-    (place / "SOURCES").unlink()
-    compiled.prefer(package)
-
-    assert not compiled.is_compiled(package)
+    assert finder.find_spec("quorate.machine") is None
 
 
 def is_compiled_elsewhere() -> bool:
@@ -137,6 +106,15 @@ def is_compiled_elsewhere() -> bool:
 
 def test_the_tests_themselves_run_the_sources() -> None:
     assert isfunction(StateMachine.apply_entry) is not bool(os.environ.get("QUORATE_TEST_COMPILED"))
+
+
+def test_the_chaos_command_runs_the_sources() -> None:
+    program = (
+        "import quorate.node.cli, quorate.node.commands, quorate.chaos.cli; "
+        "from quorate.cluster import compiled; assert not compiled.is_compiled()"
+    )
+
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
 
 
 def test_the_compiled_machine_passes_the_tests_of_the_sources() -> None:

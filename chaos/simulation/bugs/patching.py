@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from quorate.cluster import state_machine
 from quorate.cluster.compiled import INTERPRETED, is_compiled
 from quorate.cluster.state_machine import machine
 
@@ -41,7 +40,7 @@ def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[
 
 def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any]) -> None:
     """Replace an attribute of *owner*, own or inherited, by `make(original)`."""
-    if is_compiled(state_machine):
+    if is_compiled():
         raise RuntimeError(f"bugs cannot be planted in compiled modules: set {INTERPRETED}=1")
     homes = [home for home in getattr(owner, "__mro__", (owner,)) if name in vars(home)]
     assert homes, f"{owner} has no {name} any more: update the bug that replaces it"
