@@ -74,8 +74,8 @@ class NoopReplica(Replica):
     """A replica with `NoopStateMachine`."""
 
     def __init__(self, settings: ReplicaSettings, *, host: Host, recovered: Recovered) -> None:
-        noop = cast("StateMachine", NoopStateMachine(recovered.machine))
-        super().__init__(settings, host=host, recovered=recovered._replace(machine=noop))
+        super().__init__(settings, host=host, recovered=recovered)
+        self.machine = cast("StateMachine", NoopStateMachine(recovered.machine))
 
 
 class Node:

@@ -10,12 +10,13 @@ import random
 import secrets
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from pathlib import Path
 from typing import Protocol
 
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.raft.durable import sync_data
+from quorate.cluster.raft.log_thread import LogThread
 from quorate.cluster.raft.storage import Directory, Storage
 from quorate.cluster.snapshots import fork
 
@@ -67,7 +68,7 @@ class RealHost:
         return Directory(path, sync=self._sync)
 
     def open_log_thread(self) -> Executor:
-        return ThreadPoolExecutor(1, thread_name_prefix="log")
+        return LogThread()
 
     async def save(self, storage: Storage, name: str, frames: Frames) -> None:
         await fork.run(lambda: _save(storage, name, frames), what=storage.path(name))

@@ -38,6 +38,8 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
+_CHECK_SECONDS = 0.01  # Checks that need not run in every turn run at most this often.
+
 
 class Participant:
     """One node's part of the replicated state machine, on the event loop that started it.
@@ -95,6 +97,7 @@ class Participant:
         self._leadership: tuple[object, ...] = ()
         self._was_serving = False
         self._applied_term = 0
+        self._next_checks_at = 0.0
 
     @classmethod
     async def start(cls, settings: ReplicaSettings, host: Host | None = None) -> Self:
@@ -185,15 +188,22 @@ class Participant:
                 self._leading.begin()
                 self._schedule_planner.begin()
                 self._maintenance.begin()
+                self._next_checks_at = 0.0
         self._read_index.advance()
         self._membership_changes.moved()
         self._applied_waiters.moved()
+        if self._loop.time() >= self._next_checks_at:
+            self._check_regularly()
+        if self._was_serving:
+            self._leading.plan_tick()
+            self._schedule_planner.look()
+
+    def _check_regularly(self) -> None:
+        self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._snapshots.consider()
         self._upgrade.look()
         if self._was_serving:
             self._maintenance.look()
-            self._leading.plan_tick()
-            self._schedule_planner.look()
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         if channel is Channel.SNAPSHOT:

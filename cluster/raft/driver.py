@@ -16,7 +16,6 @@ durable on this node.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import partial
@@ -97,7 +96,7 @@ class Driver:
         self._timing = timing
         self._outbox: list[tuple[PeerConnection, Message]] = []
         # The size of the log entries in the outbox, for each connection.
-        self._outbox_bytes: Counter[PeerConnection] = Counter()
+        self._outbox_bytes: dict[PeerConnection, int] = {}
         self._is_writing = False
         self._written_at = 0.0
         self._scheduled: asyncio.Handle | None = None  # The turn that `wake` has scheduled.
@@ -231,9 +230,9 @@ class Driver:
             connection.write(pack_frame(Channel.RAFT, [message]))
         else:
             self._outbox.append((connection, message))
-            self._outbox_bytes[connection] += sum(
-                len(entry[0]) for entry in message.get("entries", ())
-            )
+            for entry in message.get("entries", ()):
+                size = self._outbox_bytes.get(connection, 0)
+                self._outbox_bytes[connection] = size + len(entry[0])
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         self._hooks.apply(index, term, command)
@@ -243,7 +242,7 @@ class Driver:
         if connection is None or connection.is_congested:
             return True
         # All messages that wait for the disk are sent as one frame, and frames are limited in size.
-        return self._outbox_bytes[connection] > WRITE_BUFFER_BYTES_MAX
+        return self._outbox_bytes.get(connection, 0) > WRITE_BUFFER_BYTES_MAX
 
     def needs_snapshot(self, peer: str) -> None:
         self._hooks.needs_snapshot(peer)
@@ -281,6 +280,7 @@ class Driver:
         self._timer = self._loop.call_later(self._timing.heartbeat / 3, self._on_timer)
         if self._is_writing:
             self.engine.mind_the_disk(self._loop.time() - self._written_at)
+        self._log.evict(self.engine.applied_index)
         self.turn()
 
     def turn(self) -> None:

@@ -69,7 +69,7 @@ class Elector(Recognizer):
         candidates = [
             (progress.match_index, id_)
             for id_, progress in self._roster.items()
-            if progress.is_linked and self.configuration.counts(id_, progress.incarnation)
+            if progress.is_linked and progress.is_counted
         ]
         if peer is not None:
             candidates = [candidate for candidate in candidates if candidate[1] == peer]
@@ -180,9 +180,7 @@ class Elector(Recognizer):
         self.look_for_leader_at(max(self.election_deadline, patience))
 
     def _rule_pre_vote_granted(self, peer: str, message: Message) -> bool:
-        if message["term"] == self._prevote_term == self.term + 1 and self.configuration.counts(
-            peer, self._roster[peer].incarnation
-        ):
+        if message["term"] == self._prevote_term == self.term + 1 and self._roster[peer].is_counted:
             self._grants.add(peer)
             self._campaign_if_granted()
         return False
@@ -207,7 +205,7 @@ class Elector(Recognizer):
         """Count a vote, but only from members, and only one from each (D13)."""
         if message["from_term"] == message["term"] == self.term and self.is_candidate:
             self.note_term(peer, self.term)
-            if self.configuration.counts(peer, self._roster[peer].incarnation):
+            if self._roster[peer].is_counted:
                 self._votes.add(peer)
             if len(self._votes) + 1 >= self.configuration.votes_needed:
                 self.lead()
@@ -232,14 +230,12 @@ class Elector(Recognizer):
         """Tell a sender that its term is old; pysyncobj would not answer (D12)."""
         self.dispatch(peer, {"type": "stale_term"})
 
-    def _continue_transfer(self) -> None:
-        if self._transfer_to is None:
-            return
+    def _continue_transfer(self, peer: str) -> None:
         if self.clock() > self._transfer_until:
             self._transfer_to = None
-        elif self.match_index(self._transfer_to) == self.log.last_index:
+        elif self.match_index(peer) == self.log.last_index:
             reach("engine.before_hand_over")
-            self.dispatch(self._transfer_to, {"type": "campaign", "term": self.term})
+            self.dispatch(peer, {"type": "campaign", "term": self.term})
 
     def _campaign_if_granted(self) -> None:
         if self._prevote_term and len(self._grants) + 1 >= self.configuration.votes_needed:

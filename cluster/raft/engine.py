@@ -28,16 +28,18 @@ from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.raft.log_replication import Replicator
 
-_NUMBERS = (
-    "from_term",
-    "term",
-    "round",
-    "commit_index",
-    "prevLogIdx",
-    "prevLogTerm",
-    "next_node_idx",
-    "last_log_index",
-    "last_log_term",
+_NUMBERS = frozenset(
+    {
+        "from_term",
+        "term",
+        "round",
+        "commit_index",
+        "prevLogIdx",
+        "prevLogTerm",
+        "next_node_idx",
+        "last_log_index",
+        "last_log_term",
+    }
 )
 _NUMBER_MAX = 2**62
 _TERM_LEAP_MAX = 1_000_000  # A peer's term may be this far ahead: more than a week of elections.
@@ -117,8 +119,10 @@ class Engine(Replicator):
     def _tick_as_leader(self) -> None:
         if not self.is_leader:
             return  # This node just stepped down, because no majority answered.
-        self._maintain_members()
-        self._continue_transfer()
+        if not self._roster.is_complete:
+            self._maintain_members()
+        if self._transfer_to is not None:
+            self._continue_transfer(self._transfer_to)
         self._replicate_news()
 
     def apply_committed(self) -> bool:
@@ -203,9 +207,8 @@ class Engine(Replicator):
 
     def _check_numbers(self, peer: str, message: Message) -> None:
         """Reject impossible numbers: one faulty member could raise everyone's term for good."""
-        for name in _NUMBERS:
-            value = message.get(name, 0)
-            if type(value) is not int or not 0 <= value <= _NUMBER_MAX:
+        for name, value in message.items():
+            if name in _NUMBERS and (type(value) is not int or not 0 <= value <= _NUMBER_MAX):
                 raise WireError(f"{peer} sent an invalid {name}: {value!r:.40}")
         self._check_term(peer, max(message["from_term"], message.get("term", 0)))
 

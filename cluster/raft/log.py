@@ -4,15 +4,20 @@ All changes of one engine tick form one generation: one frame, one write, one fd
 stored in segments (`segments.py`). The first frame of each segment repeats the current term and
 vote, so that older segments can be deleted.
 
+The state already holds the data of applied entries. To save memory, the log therefore *evicts* the
+commands of older applied entries, and reads them from the disk if they are needed again.
+
 The camel-case methods implement the journal interface of pysyncobj.
 """
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple, overload
 
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.errors import EntriesGone, StorageDamaged, StorageError
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import (
     ENTRY,
@@ -22,9 +27,11 @@ from quorate.cluster.raft.segments import (
     VERSION,
     VOTE,
     Entry,
+    FramePlace,
     Record,
     Replay,
     encode,
+    read_commands,
     replay,
 )
 from quorate.cluster.raft.storage import AppendFile, Storage
@@ -32,6 +39,7 @@ from quorate.cluster.raft.storage import AppendFile, Storage
 SEGMENT_BYTES = 16 * 1024 * 1024
 REGULAR = b"\x00"  # The first byte of an entry for the state machine. A no-op begins with 1.
 PLACEHOLDER = b"\x01"  # pysyncobj's no-op. Replaces an entry whose content is in a snapshot.
+_EVICTED = REGULAR + b"evicted"  # Replaces a command that is only on the disk.
 
 
 class Generation(NamedTuple):
@@ -43,6 +51,11 @@ class Generation(NamedTuple):
     # Whether it contains only entries for the state machine: no term, vote, truncation or
     # configuration.
     is_plain: bool
+
+
+def entry_gone(index: int, first: int) -> EntriesGone:
+    """The error for a request for the entry *index*, if the log starts at *first*."""
+    return EntriesGone(f"entry {index} is no longer kept; the log starts at entry {first}", first)
 
 
 class Log:
@@ -66,7 +79,16 @@ class Log:
         # The entries that contain a configuration, in order.
         self.configurations = [entry for entry in found.entries if entry[0][:1] == CONFIGURATION]
         self.bytes_appended = 0  # Size of the commands appended by this process.
+        # The indexes of the oldest and the newest entry, durable or not; 0 in an empty log.
+        self.first_index = found.entries[0][1] if found.entries else 0
+        self.last_index = found.entries[-1][1] if found.entries else 0
         self.durable_index = self.last_index
+        # The frames whose commands can be evicted, each with its first and last log index.
+        self._evictable: deque[tuple[FramePlace, int, int]] = deque()
+        self._evictable_bytes = 0
+        self._kept_bytes = segment_bytes // 8  # This much of the newest frames is not evicted.
+        self._small_frame_bytes = segment_bytes // 8192  # Evicting smaller frames saves too little.
+        self._evicted: dict[int, tuple[FramePlace, int]] = {}  # Log index -> frame, command size.
         self._sealed_index = self.last_index  # The last entry of the newest sealed generation.
 
     @classmethod
@@ -105,21 +127,58 @@ class Log:
 
     # The engine and the driver use these methods.
 
-    @property
-    def first_index(self) -> int:
-        """The index of the oldest entry that is kept."""
-        return self._entries[0][1]
-
-    @property
-    def last_index(self) -> int:
-        """The index of the newest entry, durable or not; 0 in an empty log."""
-        return self._entries[-1][1] if self._entries else 0
-
     def term_at(self, index: int) -> int | None:
         """The term of the entry at *index*, or None if it is not kept."""
         if not self._entries or not self.first_index <= index <= self.last_index:
             return None
         return self._entries[index - self.first_index][2]
+
+    def batch(self, index: int, entries_max: int, bytes_max: int) -> list[Entry]:
+        """The entries from *index* on, within both limits. The first entry may have any size.
+
+        Raises:
+            StorageError: see `read`.
+        """
+        start = index - self.first_index
+        entries: list[Entry] = []
+        for entry in self.read(self._entries[start : start + entries_max]):
+            bytes_max -= len(entry[0])
+            if bytes_max < 0 and entries:
+                break
+            entries.append(entry)
+        return entries
+
+    def read(self, entries: Iterable[Entry]) -> Iterator[Entry]:
+        """Yield the *entries*, and read their evicted commands from the disk. Works on any thread.
+
+        Raises:
+            EntriesGone: an entry was deleted meanwhile.
+            StorageError: the disk failed, or a frame is damaged.
+        """
+        commands: dict[int, bytes] = {}
+        for command, index, term in entries:
+            if command == _EVICTED and index not in commands:
+                commands = self._read_frame(index)
+            yield commands.get(index, command), index, term
+
+    def _read_frame(self, index: int) -> dict[int, bytes]:
+        try:
+            return read_commands(self._storage, self._evicted[index][0])
+        except (KeyError, OSError) as error:
+            if index in self._evicted:
+                raise StorageError(f"cannot read the log: {error}") from error
+            raise entry_gone(index, self.first_index) from None
+
+    def evict(self, applied_index: int) -> None:
+        """Free the memory of older commands that are applied and durable."""
+        until = min(applied_index, self.durable_index)
+        while self._evictable_bytes > self._kept_bytes and self._evictable[0][2] <= until:
+            place, first, last = self._evictable.popleft()
+            self._evictable_bytes -= place.size
+            for index in range(max(first, self.first_index), last + 1):
+                command, _, term = self._entries[index - self.first_index]
+                self._evicted[index] = (place, len(command))
+                self._entries[index - self.first_index] = (_EVICTED, index, term)
 
     def tail_of(self, index: int, *, bytes_max: int, entries_max: int) -> int:
         """The index of the oldest entry to keep when the log before *index* is compacted.
@@ -132,7 +191,8 @@ class Log:
         oldest = max(self.first_index, index - entries_max)
         while start > oldest and size <= bytes_max:
             start -= 1
-            size += len(self._entries[start - self.first_index][0])
+            evicted = self._evicted.get(start)
+            size += evicted[1] if evicted else len(self._entries[start - self.first_index][0])
         return start
 
     def compact(self, index: int) -> list[str]:
@@ -144,6 +204,8 @@ class Log:
             The segments that are no longer needed, for `drop` to remove.
         """
         del self._entries[: max(0, index - self.first_index)]
+        self.first_index = max(self.first_index, index)
+        self._evicted = {at: where for at, where in self._evicted.items() if at >= index}
         self.configurations = [entry for entry in self.configurations if entry[1] >= index]
         obsolete = []
         for name, end in self._segment_ends.items():
@@ -180,19 +242,22 @@ class Log:
         starts_segment = self._segment_name is None or self._segment_size >= self._segment_bytes
         records = self._records
         self._records = []
-        is_plain = all(kind == ENTRY and rest[2][:1] == REGULAR for kind, *rest in records)
+        is_plain = all(record[0] == ENTRY and record[3][:1] == REGULAR for record in records)
+        indexes: list[int] = [record[1] for record in records if record[0] == ENTRY]
         if starts_segment:
             records.insert(0, (SEGMENT, VERSION, self._term, self._voted_for))
         frame = encode(self._generation, records)
         if starts_segment:
             self._segment_name = f"{self._generation:020d}{SUFFIX}"
             self._segment_size = 0
-        self._segment_size += len(frame)
         assert self._segment_name is not None
-        self._segment_ends[self._segment_name] = max(
-            self._segment_ends.get(self._segment_name, 0),
-            max((record[1] for record in records if record[0] == ENTRY), default=0),
-        )
+        if is_plain and indexes and len(frame) > self._small_frame_bytes:
+            place = FramePlace(self._segment_name, self._segment_size, len(frame))
+            self._evictable.append((place, indexes[0], indexes[-1]))
+            self._evictable_bytes += len(frame)
+        self._segment_size += len(frame)
+        indexes.append(self._segment_ends.get(self._segment_name, 0))
+        self._segment_ends[self._segment_name] = max(indexes)
         self._sealed_index = self.last_index
         return Generation(self._generation, self._segment_name, frame, is_plain)
 
@@ -221,6 +286,9 @@ class Log:
     # pysyncobj calls these methods.
 
     def add(self, command: bytes, idx: int, term: int) -> None:
+        if not self._entries:
+            self.first_index = idx
+        self.last_index = idx
         self._entries.append((command, idx, term))
         self._records.append((ENTRY, idx, term, command))
         self.bytes_appended += len(command)
@@ -229,20 +297,27 @@ class Log:
 
     def clear(self) -> None:
         self._entries.clear()
-        self.configurations.clear()
-        self._records.append((TRUNCATE, 0))
-        self.durable_index = self._sealed_index = 0
+        self._evicted.clear()
+        self._truncated(0)
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803 - pysyncobj's name
         if entryFrom >= len(self._entries):
             return
         from_index = self._entries[entryFrom][1]
         del self._entries[entryFrom:]
+        self._truncated(from_index)
+
+    def _truncated(self, from_index: int) -> None:
+        """Record that the entries from *from_index* on were deleted."""
+        self.last_index = self._entries[-1][1] if self._entries else 0
+        self.first_index = min(self.first_index, self.last_index)
+        while self._evictable and self._evictable[-1][2] >= from_index:
+            self._evictable_bytes -= self._evictable.pop()[0].size
         while self.configurations and self.configurations[-1][1] >= from_index:
             self.configurations.pop()
         self._records.append((TRUNCATE, from_index))
-        self.durable_index = min(self.durable_index, from_index - 1)
-        self._sealed_index = min(self._sealed_index, from_index - 1)
+        self.durable_index = min(self.durable_index, self.last_index)
+        self._sealed_index = min(self._sealed_index, self.last_index)
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: ARG002, N802, N803 - pysyncobj's
         raise AssertionError("only Quorate compacts the log, never pysyncobj")
@@ -252,6 +327,7 @@ class Log:
     @overload
     def __getitem__(self, item: slice) -> list[Entry]: ...
     def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
+        """The entries as they are in memory. Use `read` to get the commands of applied entries."""
         return self._entries[item]
 
     def __len__(self) -> int:

@@ -12,7 +12,6 @@ from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Stage
 from quorate.cluster.raft.progress import Progress
-from quorate.cluster.raft.segments import Entry
 
 logger = logging.getLogger(__name__)
 
@@ -79,21 +78,21 @@ class Replicator(Follower):
         self._sent_commit = self.commit_index
         for peer, progress in self._roster.items():
             if self._lacks_entries(peer, progress):
-                self._replicate_to(peer, progress)
+                self._send_append(peer, progress, BATCH_ENTRIES)
             elif is_news and progress.is_linked:
                 self._announce_commit(peer)
 
     def _replicate_to(self, peer: str, progress: Progress) -> None:
-        log = self.log
-        first = log.first_index
-        if progress.next_index <= first:
+        if progress.next_index <= self.log.first_index:
             self._send_heartbeat(peer)
             self._hooks.needs_snapshot(peer)
             return
-        entries: list[Entry] = []
-        if self._lacks_entries(peer, progress):
-            start = progress.next_index - first
-            entries = _take_bytes(log[start : start + BATCH_ENTRIES], BATCH_BYTES)
+        entries_max = BATCH_ENTRIES if self._lacks_entries(peer, progress) else 0
+        self._send_append(peer, progress, entries_max)
+
+    def _send_append(self, peer: str, progress: Progress, entries_max: int) -> None:
+        log = self.log
+        entries = log.batch(progress.next_index, entries_max, BATCH_BYTES)
         self.dispatch(
             peer,
             {
@@ -148,8 +147,12 @@ class Replicator(Follower):
                 self.replicate_soon()
         else:
             progress.acknowledged(message["next_node_idx"] - 1)
-            self._push_matches()
-        self._note_answer(peer, progress)
+            if progress.is_counted and self._roster.is_complete:
+                self.set_match(progress.node, progress.match_index)
+            else:
+                self._push_matches()
+        if progress.is_counted:
+            self.note_answer(progress.node)
         return False
 
     def _is_idle(self, peer: str, ack: Message) -> bool:
@@ -167,7 +170,7 @@ class Replicator(Follower):
             and progress.next_index > self.log.last_index
             and self._transfer_to is None
             and self.configuration.stage is Stage.FORMED
-            and self.configuration.counts(peer, progress.incarnation)
+            and progress.is_counted
             and not self.is_changing
         )
 
@@ -175,18 +178,9 @@ class Replicator(Follower):
         if message["from_term"] == self.term and self.is_leader:
             progress = self._roster[peer]
             progress.round = max(progress.round, message["round"])
-            self._note_answer(peer, progress)
+            if progress.is_counted:
+                self.note_answer(progress.node)
         return False
 
     def _confirmed_round(self) -> int:
         return self._roster.reached_by(self.configuration, self.round, lambda peer: peer.round)
-
-
-def _take_bytes(entries: list[Entry], bytes_max: int) -> list[Entry]:
-    """The longest prefix of *entries* within *bytes_max*, but at least one entry."""
-    total = 0
-    for count, entry in enumerate(entries):
-        total += len(entry[0])
-        if total > bytes_max and count:
-            return entries[:count]
-    return entries

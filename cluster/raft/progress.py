@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, ItemsView
 from typing import Any
 
-from quorate.cluster.raft.membership import Configuration
+from quorate.cluster.raft.membership import Configuration, Stage
 
 
 class Progress:
@@ -17,6 +17,7 @@ class Progress:
         "_goal_set_at",
         "held_index",
         "incarnation",
+        "is_counted",
         "is_linked",
         "match_index",
         "next_index",
@@ -28,6 +29,7 @@ class Progress:
         self.node = node  # pysyncobj's object for this peer.
         self.incarnation = ""  # The incarnation of the peer's disk, from its last greeting.
         self.is_linked = False
+        self.is_counted = False  # Whether the peer is a member whose votes and answers count.
         self.next_index = next_index  # The next entry to send.
         self.match_index = 0  # Up to this index, the peer's log is known to match the leader's.
         self.held_index = 0  # The highest index that the peer has acknowledged in this term.
@@ -70,6 +72,7 @@ class Roster:
         self._active: dict[str, Progress] = {}
         self._members: tuple[str, ...] = ()
         self.learners: set[str] = set()
+        self.is_complete = False  # Whether the cluster is formed, and all other members count.
 
     def __getitem__(self, peer: str) -> Progress:
         return self._all[peer]
@@ -95,9 +98,20 @@ class Roster:
         for peer in [p for p, known in self._all.items() if not known.is_linked]:
             if peer not in self._active:
                 del self._all[peer]
+        self.recount(configuration)
+
+    def recount(self, configuration: Configuration) -> None:
+        """Update which peers count, after a change of the members or a new connection."""
+        for peer, progress in self._all.items():
+            progress.is_counted = configuration.counts(peer, progress.incarnation)
+        self.is_complete = configuration.stage is Stage.FORMED and all(
+            self._all[peer].is_counted for peer in self._members
+        )
 
     def dismiss_learners(self) -> None:
         """Remove all learners. They must be added again by the next leader."""
+        if not self.learners:
+            return
         self.learners.clear()
         self._active = {peer: self._all[peer] for peer in sorted(self._members)}
 

@@ -13,7 +13,8 @@ import math
 import zlib
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Protocol
+from operator import attrgetter
+from typing import Any, Protocol
 
 import pysyncobj
 import pysyncobj.syncobj
@@ -39,46 +40,31 @@ class PrivateState:
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftCurrentTerm: int
     _SyncObj__raftLastApplied: int
-    _SyncObj__raftLeader: Node | None
-    _SyncObj__raftLog: Log
     _SyncObj__raftMatchIndex: dict[Node, int]
-    _SyncObj__raftState: int
+
+
+def _alias(name: str) -> Any:
+    """A property that reads the attribute *name*. It is fast, because it runs no Python code."""
+    return property(attrgetter(name))
 
 
 class PlainState(PrivateState):
     """pysyncobj's private state, under readable names."""
 
     clock: Callable[[], float]
+    term: int = _alias("_SyncObj__raftCurrentTerm")
+    commit_index: int = _alias("_SyncObj__raftCommitIndex")
+    applied_index: int = _alias("_SyncObj__raftLastApplied")
 
     @property
-    def log(self) -> Log:
-        return self._SyncObj__raftLog
+    def _SyncObj__raftLeader(self) -> Node | None:  # noqa: N802 - pysyncobj's name
+        return self._leader_node
 
-    @property
-    def term(self) -> int:
-        return self._SyncObj__raftCurrentTerm
-
-    @property
-    def is_leader(self) -> bool:
-        return self._SyncObj__raftState == LEADER
-
-    @property
-    def is_candidate(self) -> bool:
-        return self._SyncObj__raftState == CANDIDATE
-
-    @property
-    def leader(self) -> str | None:
-        """The leader of the current term, as far as this node knows."""
-        node = self._SyncObj__raftLeader
-        return None if node is None else str(node.id)
-
-    @property
-    def commit_index(self) -> int:
-        return self._SyncObj__raftCommitIndex
-
-    @property
-    def applied_index(self) -> int:
-        return self._SyncObj__raftLastApplied
+    @_SyncObj__raftLeader.setter
+    def _SyncObj__raftLeader(self, node: Node | None) -> None:  # noqa: N802 - as above
+        self._leader_node = node
+        # The id of the current term's leader, as far as this node knows.
+        self.leader: str | None = None if node is None else node.id
 
     def has_applied_own_term(self) -> bool:
         """Whether the no-op of this leader's term is applied, and so every entry before it."""
@@ -228,6 +214,8 @@ class Stock(PlainState, SyncObj, Rules):
         self.node_id = settings.memory.node_id
         self.timing = timing = settings.timing
         self.clock = settings.clock
+        self.log = settings.log
+        self.is_leader = self.is_candidate = False
         self.election_deadline = math.inf  # When to start an election if no leader is heard.
         self._is_electing = False
         super().__init__(
@@ -344,6 +332,7 @@ class Stock(PlainState, SyncObj, Rules):
         if state != LEADER:
             self.follows()
         super()._SyncObj__setState(state)
+        self.is_leader, self.is_candidate = state == LEADER, state == CANDIDATE
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802 - pysyncobj's name
         """Do nothing: Quorate compacts the log itself."""

@@ -13,9 +13,10 @@ from __future__ import annotations
 
 import struct
 import zlib
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion
@@ -37,11 +38,33 @@ _FRAME_BYTES = _HEADER.size + _CRC.size
 _END = b"\xa5"  # The last byte of every body. If it is zero, the end was never written.
 
 
+class FramePlace(NamedTuple):
+    """Where a frame is stored."""
+
+    segment: str
+    offset: int
+    size: int
+
+
 def encode(generation: int, records: list[Record]) -> bytes:
     """The frame of one generation."""
-    body = msgpack.packb(records, use_bin_type=True) + _END
+    body = msgspec.msgpack.encode(records) + _END
     header = _HEADER.pack(_MAGIC, len(body), generation, zlib.crc32(body))
     return b"".join((header, _CRC.pack(zlib.crc32(header)), body))
+
+
+def read_commands(storage: Storage, place: FramePlace) -> dict[int, bytes]:
+    """Read the commands of one durable frame, by log index.
+
+    Raises:
+        StorageDamaged: the frame has changed since it was written.
+        OSError: the segment cannot be read.
+    """
+    frame = storage.read_at(*place)
+    body = frame[_FRAME_BYTES:]
+    if len(frame) != place.size or zlib.crc32(body) != _HEADER.unpack_from(frame)[-1]:
+        raise _damaged(storage.path(place.segment), place.offset, "wrong checksum of the body")
+    return {record[1]: record[3] for record in _records(body) if record[0] == ENTRY}
 
 
 def names(storage: Storage) -> list[str]:
@@ -138,15 +161,10 @@ class Replay:
         return None
 
     def _damaged(self, name: str, offset: int, reason: str) -> StorageDamaged:
-        return StorageDamaged(
-            f"{self._storage.path(name)} is damaged at byte {offset}: {reason}. Its content may "
-            "have been acknowledged, so this node must not vote without it. If a majority of the "
-            "other nodes is intact, stop this node, move its data directory away, and start it "
-            "again as a new member"
-        )
+        return _damaged(self._storage.path(name), offset, reason)
 
     def _replay_records(self, name: str, offset: int, body: bytes) -> None:
-        for record in msgpack.unpackb(body[: -len(_END)], raw=False, use_list=False):
+        for record in _records(body):
             match record:
                 case (0, int(index), int(term), bytes(command)):
                     if self.entries and index != self.entries[-1][1] + 1:
@@ -170,3 +188,17 @@ class Replay:
 
     def _last_index(self) -> int:
         return self.entries[-1][1] if self.entries else 0
+
+
+def _records(body: bytes) -> tuple[Record, ...]:
+    records: tuple[Record, ...] = msgpack.unpackb(body[: -len(_END)], raw=False, use_list=False)
+    return records
+
+
+def _damaged(path: str, offset: int, reason: str) -> StorageDamaged:
+    return StorageDamaged(
+        f"{path} is damaged at byte {offset}: {reason}. Its content may "
+        "have been acknowledged, so this node must not vote without it. If a majority of the "
+        "other nodes is intact, stop this node, move its data directory away, and start it "
+        "again as a new member"
+    )

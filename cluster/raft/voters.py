@@ -11,7 +11,7 @@ from hashlib import blake2b
 from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.interfaces import EngineSettings
 from quorate.cluster.raft.membership import Configuration, Stage, unpack
-from quorate.cluster.raft.progress import Progress, Roster
+from quorate.cluster.raft.progress import Roster
 from quorate.cluster.raft.pysyncobj_adapter import Peer, Stock
 from quorate.cluster.raft.segments import Entry
 
@@ -59,6 +59,7 @@ class Electorate(Stock):
     def peer_connected(self, peer: str, incarnation: str) -> None:
         """Record a new connection to *peer*. Messages may be lost with the old connection."""
         progress = self._roster.connect(peer, incarnation, self.log.last_index + 1)
+        self._roster.recount(self.configuration)
         if self.configuration.member(peer) is not None:
             self.set_linked(progress.node, is_linked=True)
         if self.is_leader:
@@ -162,13 +163,8 @@ class Electorate(Stock):
         held_by_all = min((self._roster[m.id].match_index for m in others), default=0)
         for member in others:
             progress = self._roster[member.id]
-            counts = self.configuration.counts(member.id, progress.incarnation)
-            match = progress.match_index if counts else 0
+            match = progress.match_index if progress.is_counted else 0
             self.set_match(progress.node, match if is_formed else held_by_all)
-
-    def _note_answer(self, peer: str, progress: Progress) -> None:
-        if self.configuration.counts(peer, progress.incarnation):
-            self.note_answer(progress.node)
 
     def _maintain_members(self) -> None:
         """As the leader, form the cluster, and readmit members that return with a new disk."""

@@ -242,7 +242,7 @@ class Watches:
         if not events:
             return
         self._history.add(events)
-        newest = events[-1].position
+        newest = events[-1][:2]  # Its position, as a plain tuple.
         for watch in self._open:
             if newest > watch.start:  # A reader from another node may be ahead of this node.
                 watch.wake()

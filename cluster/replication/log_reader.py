@@ -11,9 +11,8 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
-from quorate.cluster.errors import EntriesGone
 from quorate.cluster.raft import membership
-from quorate.cluster.raft.log import PLACEHOLDER, REGULAR, Log
+from quorate.cluster.raft.log import PLACEHOLDER, REGULAR, Log, entry_gone
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import Entry
 from quorate.cluster.replication.entry_descriptions import describe
@@ -47,6 +46,7 @@ class EntryView(NamedTuple):
 class RawPage:
     """Undecoded log entries, and the range of entries that this node has."""
 
+    log: Log
     entries: Sequence[Entry]
     # Whether the newest entries were requested. If they do not all fit, the oldest are left out.
     is_tail: bool
@@ -60,6 +60,7 @@ class RawPage:
 
         Raises:
             UnsupportedVersion, WireError: this program cannot decode an entry.
+            EntriesGone, StorageError: see `Log.read`.
         """
         if not self.is_tail:
             return tuple(self._within_bounds(self.entries))
@@ -68,7 +69,7 @@ class RawPage:
     def _within_bounds(self, entries: Iterable[Entry]) -> Iterable[EntryView]:
         size = count = 0
         events = self._events()
-        for entry in entries:
+        for entry in self.log.read(entries):
             view = _with_events(_view(entry, self.calendar_offset_ms), events)
             size += len(entry[0])
             is_first = count == 0
@@ -113,13 +114,11 @@ def cut_out(
     if wanted is None and before_index is not None:
         wanted = before_index - 1
     if wanted is not None and 0 < wanted < first:
-        raise EntriesGone(
-            f"entry {wanted} is no longer kept; the log starts at entry {first}", first
-        )
+        raise entry_gone(wanted, first)
     start = max(first, newest - limit + 1) if from_index is None else from_index
     end = min(start + limit, newest + 1)
     entries = log[start - log.first_index : end - log.first_index] if start < end else []
-    return RawPage(entries, from_index is None, first, last, calendar_offset_ms)
+    return RawPage(log, entries, from_index is None, first, last, calendar_offset_ms)
 
 
 def _span(log: Log, applied_index: int) -> tuple[int, int]:

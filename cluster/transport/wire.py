@@ -13,6 +13,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 
 from quorate.cluster.errors import UnsupportedVersion, WireError
 
@@ -32,6 +33,9 @@ class Channel(IntEnum):
     SNAPSHOT = 4  # A part of a snapshot transfer.
     PING = 3  # A heartbeat with the sender's wall clock.
     DISKS = 6  # Records of the members' disks, sent only to nodes that support them.
+
+
+_CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
 
 
 class Greeting(NamedTuple):
@@ -56,7 +60,7 @@ class Greeting(NamedTuple):
 
 def pack_frame(channel: Channel, content: Any) -> bytes:
     """Pack one frame."""
-    body = msgpack.packb((int(channel), content), use_bin_type=True)
+    body = msgspec.msgpack.encode((int(channel), content))
     if len(body) > FRAME_BYTES_MAX:
         raise WireError(f"a frame of {len(body)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
     return b"".join((_LENGTH.pack(len(body)), body))
@@ -119,17 +123,16 @@ class FrameReader:
                 end = start + _LENGTH.size + length
                 if len(self._buffer) < end:
                     return
-                with memoryview(self._buffer) as view, view[start + _LENGTH.size : end] as body:
-                    frame = _unpack(body)
+                frame = _unpack(self._buffer[start + _LENGTH.size : end])
                 start = end
                 yield frame
         finally:
             del self._buffer[:start]
 
 
-def _unpack(body: memoryview) -> tuple[Channel, Any]:
+def _unpack(body: bytearray) -> tuple[Channel, Any]:
     try:
         channel, content = msgpack.unpackb(body, raw=False, use_list=True, strict_map_key=False)
-        return Channel(channel), content
+        return _CHANNELS.get(channel) or Channel(channel), content
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise WireError(f"invalid frame: {error}") from error

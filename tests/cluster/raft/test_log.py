@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster.errors import StorageDamaged, StorageError
+from quorate.cluster.errors import EntriesGone, StorageDamaged, StorageError
 from quorate.cluster.raft.log import REGULAR, Log
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.storage import Directory
@@ -288,3 +288,61 @@ def test_every_directory_that_a_new_log_makes_is_durable(
     Directory(tmp_path / "cluster" / "node1").close()
 
     assert {tmp_path, tmp_path / "cluster"} <= set(synced)
+
+
+def fill_regular(log: Log, start: int, stop: int, term: int = 1) -> list[tuple[bytes, int, int]]:
+    """Write entries for the state machine, two in each generation."""
+    entries = [(REGULAR + bytes([at, term]) * 50, at, term) for at in range(start, stop)]
+    for entry in entries:
+        log.add(*entry)
+        if entry[1] % 2 == 0:
+            sync(log)
+    return entries
+
+
+def test_evicted_commands_are_read_from_the_disk(disk: Disk) -> None:
+    log = disk.reopen(segment_bytes=1_000)
+    entries = fill_regular(log, 1, 41)
+    tail = log.tail_of(40, bytes_max=2_000, entries_max=100)
+
+    log.evict(31)
+
+    assert [entry for entry in log[:] if entry in entries] == entries[30:]
+    assert log.batch(2, 100, 10_000) == entries[1:]
+    assert log.tail_of(40, bytes_max=2_000, entries_max=100) == tail
+
+
+def test_a_truncated_command_is_never_read_back(disk: Disk) -> None:
+    log = disk.reopen(segment_bytes=1_000)
+    kept = fill_regular(log, 1, 11)[:5]
+    log.deleteEntriesFrom(5)
+    newer = fill_regular(log, 6, 21, term=2)
+
+    log.evict(20)
+
+    assert log.batch(1, 100, 10_000) == kept + newer
+
+
+def test_damage_to_an_evicted_command_is_reported(disk: Disk) -> None:
+    log = disk.reopen(segment_bytes=1_000)
+    fill_regular(log, 1, 21)
+    log.evict(20)
+    file = disk.files()[0]
+    content = bytearray(file.read_bytes())
+    content[80] ^= 1
+    file.write_bytes(content)
+
+    with pytest.raises(StorageDamaged, match=f"{file.name} is damaged at byte 0"):
+        log.batch(1, 100, 10_000)
+
+
+def test_a_reader_learns_that_its_evicted_entries_were_compacted(disk: Disk) -> None:
+    log = disk.reopen(segment_bytes=1_000)
+    fill_regular(log, 1, 21)
+    log.evict(20)
+    reader = log.read(log[:])
+
+    log.drop(log.compact(15))
+
+    with pytest.raises(EntriesGone, match="the log starts at entry 15"):
+        next(reader)

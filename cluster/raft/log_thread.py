@@ -1,0 +1,71 @@
+"""A thread that does blocking work on files for an event loop, one job after another.
+
+Each write to the log passes through it, so it avoids the locks and the second future that a
+`ThreadPoolExecutor` needs for each job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Callable
+from concurrent.futures import Executor
+from functools import partial
+from queue import SimpleQueue
+from typing import Any
+
+_Job = tuple[Callable[[], object], asyncio.Future[object]]
+
+
+class LogThread(Executor):
+    """An executor for `loop.run_in_executor`."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()  # None ends the thread.
+        self._thread: threading.Thread | None = None  # It starts with the first job.
+        self._is_shut_down = False
+
+    def submit(self, fn: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
+        """Return an asyncio future, which `run_in_executor` passes on without wrapping it."""
+        if self._is_shut_down:
+            raise RuntimeError("the log thread was shut down")
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="log", daemon=True)
+            self._thread.start()
+        future = self._loop.create_future()
+        self._jobs.put((partial(fn, *args, **kwargs), future))
+        return future
+
+    def shutdown(self, wait: bool = True, **_options: bool) -> None:
+        """End the thread after the jobs that it already has."""
+        self._is_shut_down = True
+        self._jobs.put(None)
+        if wait and self._thread is not None:
+            self._thread.join()
+
+    def _run(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            self._do(*job)
+            del job  # Free its data while the thread waits.
+
+    def _do(self, work: Callable[[], object], future: asyncio.Future[object]) -> None:
+        if future.cancelled():
+            return
+        result = error = None
+        try:
+            result = work()
+        except Exception as raised:  # noqa: BLE001 - the future reports it.
+            error = raised
+        with contextlib.suppress(RuntimeError):  # The loop is closed, so nobody waits.
+            self._loop.call_soon_threadsafe(_finish, future, result, error)
+
+
+def _finish(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
+    if future.cancelled():
+        return
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
