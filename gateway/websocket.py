@@ -35,7 +35,7 @@ from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import Format
+from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.frames import (
     FRAME_BYTES_MAX,
     MESSAGE_BYTES_MAX,
@@ -46,7 +46,7 @@ from quorate.gateway.wire.frames import (
     Misframed,
     Told,
 )
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, written
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
 from quorate.gateway.wire.send_buffer import Outbox
 
 _WORKERS = (Role.WORK,)
@@ -59,6 +59,7 @@ CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half of that time.
 STALL_SECONDS = 30.0  # A peer that reads nothing for this long is disconnected.
 BUFFERED_BYTES_MIN = 16 << 10  # Every transport buffers this much before a sender has to wait.
+SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.
 LEAVE_SECONDS = 8.0  # How long calls in flight may still take when the node stops.
 LINGER_SECONDS = 0.5  # After that, how long the peer has to close. New calls are refused.
 CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
@@ -214,7 +215,8 @@ class ServedConnection:
             for called in frames.read_calls(message):
                 self._begin(called)
             return
-        for frame in await aside(frames.split, message):
+        is_short = len(message) <= SPLIT_BYTES_MAX
+        for frame in frames.split(message) if is_short else await aside(frames.split, message):
             await self._take_frame(frame)
 
     async def _take_frame(self, frame: bytes) -> None:

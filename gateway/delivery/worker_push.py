@@ -41,8 +41,7 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.requests import Offering
 from quorate.gateway.schema.response_sizes import leases_fitting
 from quorate.gateway.wire import frames
-from quorate.gateway.wire.encoding import Format
-from quorate.gateway.wire.offload import written
+from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.send_buffer import Outbox
 
 A = TypeVar("A")

@@ -42,13 +42,12 @@ def fitting_count(sizes: Iterable[int], bytes_max: int) -> int:
 
 
 def _lease_bytes_max(lease: Lease, progress: Progress | None) -> int:
-    stored = (lease.payload, progress.progress if progress else None)
-    return (
-        _AROUND_BYTES_MAX
-        + _text_bytes_max(lease.type)
-        + _map_bytes_max(lease.meta)
-        + sum(map(_stored_bytes, stored))
-    )
+    size = _AROUND_BYTES_MAX + _text_bytes_max(lease.type) + len(lease.payload)
+    if lease.meta:
+        size += _map_bytes_max(lease.meta)
+    if progress is not None and progress.progress:
+        size += len(progress.progress)
+    return size + 2 * _HEADER_BYTES_MAX
 
 
 def _task_bytes_max(task: TaskView) -> int:

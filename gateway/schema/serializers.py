@@ -25,13 +25,14 @@ from quorate.cluster.state_machine.queries import (
     WorkerView,
 )
 from quorate.gateway.schema import positions, timestamps, trace_context
-from quorate.gateway.wire.encoding import Format, Stored, decode_stored
+from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
 
 PerSecond = Callable[[str, str], float | None]
 
 
 def task(view: TaskView) -> dict[str, object]:
     """A task as clients get it. Fields that do not apply are null, never absent."""
+    parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
     return {
         "id": view.id,
         "type": view.type,
@@ -48,7 +49,8 @@ def task(view: TaskView) -> dict[str, object]:
         "retention": number(view.policy.retention_ms),
         "requires": list(view.requires),
         "meta": dict(view.meta),
-        **trace_context.written(view.traceparent),
+        "traceparent": parent,
+        "tracestate": state,
         "submitted_by": view.submitted_by,
         "created_at": timestamps.written(view.created_at_ms),
         "run_at": timestamps.written(view.run_at_ms),
@@ -317,11 +319,13 @@ def _exception(
     """The exception of a failed attempt. Fields that its worker omitted are null or empty."""
     described: Any = decode_stored(description, Format.MSGPACK)
     about = {"attempt": attempt, "lease_token": lease_token, "code_version": code_version}
-    return {**about, "type": None, "traceback": None, "attributes": {}, **described}
+    attributes = Stored(pack(described.get("attributes", {})), Format.MSGPACK)
+    return {**about, "type": None, "traceback": None, **described, "attributes": attributes}
 
 
 def _lease(given: Lease, progress: Progress | None) -> dict[str, object]:
     """A leased task: what its worker needs to start it, or to continue an earlier attempt."""
+    parent, state = trace_context.parts(given.traceparent) if given.traceparent else (None, None)
     return {
         "id": given.task_id,
         "lease_token": given.token,
@@ -332,7 +336,8 @@ def _lease(given: Lease, progress: Progress | None) -> dict[str, object]:
         "priority": given.priority,
         "timeout": number(given.timeout_ms),
         "meta": dict(given.meta),
-        **trace_context.written(given.traceparent),
+        "traceparent": parent,
+        "tracestate": state,
         "cancel_requested": given.cancel_requested,
         "progress": progress and _outcome(progress.progress, progress.content_type),
         "argument": progress and progress.argument,

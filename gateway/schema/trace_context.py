@@ -30,7 +30,7 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     return f"{parent} {state}"
 
 
-def written(stored: str | None) -> dict[str, str | None]:
-    """The members of a task or lease for a stored trace context."""
-    parent, _, state = (stored or "").partition(" ")
-    return {"traceparent": parent or None, "tracestate": state or None}
+def parts(stored: str) -> tuple[str, str | None]:
+    """The `traceparent` and the `tracestate` of a stored trace context."""
+    parent, _, state = stored.partition(" ")
+    return parent, state or None

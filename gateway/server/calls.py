@@ -24,13 +24,13 @@ from quorate.gateway.schema.preferences import preferred_wait
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
 from quorate.gateway.server.bodies import bodies
 from quorate.gateway.server.service import Service, limited_to
-from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min
+from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
 from quorate.gateway.wire.frames import (
     HEADERS,
     Called,
 )
 from quorate.gateway.wire.ids import normalized
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, written
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
 
 T = TypeVar("T")
 

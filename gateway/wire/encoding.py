@@ -13,14 +13,15 @@ import json
 import math
 import sys
 from codecs import BOM_UTF8
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from enum import StrEnum
+from functools import partial
 from typing import Annotated, Any
 
 import msgpack
 import msgspec
 
-from quorate.gateway.wire.ids import random_bits
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
 
 DEPTH_MAX = 64
 INTEGER_MIN = -(1 << 63)
@@ -41,8 +42,8 @@ _JSON = Format.JSON  # Looking up a member of an enum is slow in Python 3.11.
 _MSGPACK = Format.MSGPACK
 
 
-class NotPacked(Exception):
-    """A stored payload is in another format than msgpack, so `pack` cannot copy it."""
+class _OtherFormat(Exception):
+    """A stored payload cannot be copied into a response, because it has another format."""
 
 
 class Undecodable(ValueError):
@@ -95,46 +96,22 @@ class Stored:
         return encode(decode_stored(self.payload, self.content_type), format_)
 
 
-class Draft(msgspec.Struct, frozen=True):
-    """A body with a gap for each stored payload. Filling the gaps may take long."""
+async def written(value: object, format_: Format) -> bytes:
+    """Encode a response. Users' values in it must be `Stored`, because only these may have bytes.
 
-    parts: list[bytes]  # The encoded text around the gaps: one part more than gaps.
-    gaps: list[Stored]
-    written_in: Format
-
-    @property
-    def rewritten_bytes(self) -> int:
-        """The size of the payloads that must be decoded and encoded again to fill the gaps."""
-        others = (gap for gap in self.gaps if gap.content_type != self.written_in)
-        return sum(len(gap.payload) for gap in others)
-
-    def filled(self) -> bytes:
-        """The whole body."""
-        pieces = [self.parts[0]]
-        for gap, part in zip(self.gaps, self.parts[1:], strict=True):
-            pieces += (gap.written_in(self.written_in), part)
-        return b"".join(pieces)
-
-
-def draft(value: object, written_in: Format) -> Draft:
-    """Encode *value* as a body that has gaps for the `Stored` payloads in it.
-
-    Gaps are marked with an unpredictable number, so that no content can be mistaken for a mark.
+    Large payloads in another format are converted on a thread.
     """
-    gaps: list[Stored] = []
-    mark = f"{random_bits(128):032x}"
-
-    def marked(item: object) -> object:
-        if not isinstance(item, Stored):
-            return _tagged(item)
-        gaps.append(item)
-        return mark
-
-    if written_in is _MSGPACK:
-        body = msgspec.msgpack.encode(value, enc_hook=marked)
-    else:
-        body = _json_encoder(marked)(value).encode()
-    return Draft(body.split(encode(mark, written_in)), gaps, written_in)
+    try:
+        return pack(value) if format_ is _MSGPACK else _json_response(value)
+    except _OtherFormat:
+        pass
+    write = msgspec.msgpack.encode if format_ is _MSGPACK else msgspec.json.encode
+    stored: list[Stored] = []
+    write(value, enc_hook=stored.append)
+    size = sum(len(each.payload) for each in stored if each.content_type != format_)
+    converting = (msgspec.Raw(each.written_in(format_)) for each in stored)
+    payloads = converting if size <= INLINE_BYTES_MAX else iter(await aside(list, converting))
+    return write(value, enc_hook=lambda _stored: next(payloads))
 
 
 def is_same(one: object, other: object) -> bool:
@@ -221,17 +198,11 @@ def _untagged(members: dict[str, object]) -> object:
     return content if base64.b64encode(content).decode() == text else members
 
 
-def _json_encoder(default: Callable[[object], object]) -> Callable[[object], str]:
-    return json.JSONEncoder(
-        ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default
-    ).encode
-
-
-def _copied(item: object) -> msgspec.Raw:
+def _copied(format_: Format, item: object) -> msgspec.Raw:
     if not isinstance(item, Stored):
         raise TypeError(f"{type(item).__name__} cannot be encoded")
-    if item.content_type != _MSGPACK:
-        raise NotPacked
+    if item.content_type != format_:
+        raise _OtherFormat
     return msgspec.Raw(item.payload)
 
 
@@ -302,8 +273,11 @@ def _refuse_lone_surrogates(value: object) -> None:
         raise Undecodable("a string contains a lone surrogate, which is not a character") from None
 
 
-# Packs a trusted value. Raises `NotPacked` if a stored payload in it has another format.
-pack = msgspec.msgpack.Encoder(enc_hook=_copied).encode
+pack = msgspec.msgpack.Encoder(enc_hook=partial(_copied, _MSGPACK)).encode  # For trusted values.
+_json_response = msgspec.json.Encoder(enc_hook=partial(_copied, _JSON)).encode
 _unpack_common = msgspec.msgpack.Decoder(_common_values()).decode
-_json_text = _json_encoder(_tagged)
+# Payloads are not written by msgspec: its form of bytes and floats differs from the stored one.
+_json_text = json.JSONEncoder(
+    ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_tagged
+).encode
 _json_value = json.JSONDecoder(object_pairs_hook=_members, parse_constant=_constant).decode

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 JAVA = {
     "type": "java.io.IOException",
     "traceback": "java.io.IOException: no luck\n\tat shop.Order.run(Order.java:5)",
-    "attributes": {"code": 5},
+    "attributes": {"code": 5, "body": {"$bytes": "aGk="}},
 }
 
 
@@ -54,7 +54,8 @@ async def test_a_task_shows_the_exceptions_of_its_attempts(
     async with Client(url) as client:
         await client.fail(task_id, token, "no luck", exception={"type": "Oops"})
 
-        task = await client.task(task_id)
+    async with http.get(f"/tasks/{task_id}") as answer:
+        task = await answer.json()
 
     assert task["exceptions"] == [
         {"attempt": 1, "lease_token": first, "code_version": None, **JAVA},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,7 +12,7 @@ from quorate.cluster.state_machine.new_task import Policy
 from quorate.cluster.state_machine.queries import Progress, TaskView
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting, tasks_fitting
-from quorate.gateway.wire.encoding import Format, draft, encode
+from quorate.gateway.wire.encoding import Format, decode_stored, encode
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX
 from quorate.gateway.wire.ids import new_id
 
@@ -70,7 +71,7 @@ def lease(payload: bytes = b"null", meta: tuple[tuple[str, str], ...] = ()) -> L
 
 def frame_bytes(told: object) -> int:
     """The size of *told* in a frame."""
-    return len(draft(told, Format.MSGPACK).filled())
+    return len(msgpack.packb(told, default=lambda it: decode_stored(it.payload, it.content_type)))
 
 
 def short_of(taken: int) -> int:

@@ -23,9 +23,8 @@ PARENT = f"00-{'a' * 32}-{'b' * 16}-01"
 def test_a_valid_state_is_kept_with_its_parent(state: str, rules: int, kept: str | None) -> None:
     stored = trace_context.read({"traceparent": PARENT, "tracestate": state}, rules)
 
-    assert trace_context.written(stored) == {"traceparent": PARENT, "tracestate": kept}
+    assert trace_context.parts(stored) == (PARENT, kept)
 
 
 def test_a_state_without_a_valid_parent_is_ignored() -> None:
     assert trace_context.read({"tracestate": "vendor=1"}, 3) is None
-    assert trace_context.written(None) == {"traceparent": None, "tracestate": None}

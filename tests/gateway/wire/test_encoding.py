@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import msgpack
@@ -9,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.gateway.wire import encoding
 from quorate.gateway.wire.encoding import (
     DEPTH_MAX,
     INTEGER_MAX,
@@ -18,11 +20,11 @@ from quorate.gateway.wire.encoding import (
     Undecodable,
     decode,
     decode_stored,
-    draft,
     encode,
     is_same,
     json_bytes_min,
 )
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX
 
 integers = st.integers(INTEGER_MIN, INTEGER_MAX)
 floats = st.floats(allow_nan=False, allow_infinity=False)
@@ -170,27 +172,31 @@ def test_the_order_of_members_does_not_matter_but_true_is_not_one() -> None:
 @pytest.mark.parametrize("stored_in", list(Format))
 @pytest.mark.parametrize("written_in", list(Format))
 @given(one=values, other=values)
-def test_a_stored_payload_reads_as_what_it_was(
+async def test_a_stored_payload_reads_as_what_it_was(
     stored_in: Format, written_in: Format, one: object, other: object
 ) -> None:
-    gaps = [Stored(encode(value, stored_in), stored_in) for value in (one, other)]
+    stored = [Stored(encode(value, stored_in), stored_in) for value in (one, other)]
 
-    body = draft({"a": gaps[0], "list": [gaps[1], one]}, written_in)
+    body = await encoding.written({"a": stored[0], "list": [stored[1], 1]}, written_in)
 
-    assert is_same(decode_stored(body.filled(), written_in), {"a": one, "list": [other, one]})
+    assert is_same(decode_stored(body, written_in), {"a": one, "list": [other, 1]})
 
 
 @pytest.mark.parametrize("stored_in", list(Format))
 @pytest.mark.parametrize("written_in", list(Format))
-def test_only_what_is_long_and_in_another_format_is_left_to_be_rewritten(
-    stored_in: Format, written_in: Format
+@pytest.mark.parametrize("size", [10, INLINE_BYTES_MAX])
+async def test_the_loop_runs_only_while_long_payloads_are_converted_to_another_format(
+    stored_in: Format, written_in: Format, size: int
 ) -> None:
-    long, short = (Stored(encode("x" * size, stored_in), stored_in) for size in (10_000, 10))
+    contents = ["x" * size, b"y"]
+    stored = [Stored(encode(content, stored_in), stored_in) for content in contents]
+    has_run = asyncio.Event()
+    asyncio.get_running_loop().call_soon(has_run.set)
 
-    body = draft([long, short, long], written_in)
+    body = await encoding.written(stored, written_in)
 
-    assert decode_stored(body.filled(), written_in) == ["x" * 10_000, "x" * 10, "x" * 10_000]
-    assert (body.rewritten_bytes >= 20_000) == (stored_in is not written_in)
+    assert decode_stored(body, written_in) == contents
+    assert has_run.is_set() == (stored_in is not written_in and size == INLINE_BYTES_MAX)
 
 
 @given(value=values, spaces=st.sampled_from([None, 1, "\t"]), is_ascii=st.booleans())
