@@ -39,7 +39,7 @@ bench: $(VENV)/.for-development ## Measure the replica with 1 and with 100 write
 	@scripts/timed 'make bench' $(bin)/python benchmarks/replica.py --json \
 		--only fdatasync_p50_ms single_p50_ms outstanding_100_per_second
 
-compiled: $(VENV)/.for-development ## Compile the state machine, which doubles its speed; needs a C compiler
+compiled: $(VENV)/.for-development ## Compile the busiest modules; needs a C compiler
 	@scripts/make-venv '$(VENV)' '.[dev]' '$(PYTHON)' compiled
 
 wheel: $(VENV)/.for-use ## Build a compiled wheel in dist/, which installs without a compiler

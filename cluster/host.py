@@ -15,9 +15,8 @@ from pathlib import Path
 from typing import Protocol
 
 from quorate.cluster.histogram import Distribution
-from quorate.cluster.raft.durable import sync_data
 from quorate.cluster.raft.log_thread import LogThread
-from quorate.cluster.raft.storage import Directory, Storage
+from quorate.cluster.raft.storage import Directory, Storage, sync_data
 from quorate.cluster.snapshots import fork
 
 Frames = Callable[[], Iterable[bytes]]

@@ -164,7 +164,6 @@ class Participant:
         check_version(self.machine, newest=self.settings.newest_version)
         self.machine.seal(command, codec.pack_outcome(applied.replies, applied.events))
         reach("replica.before_answers")
-        self._leading.applied(index)
         start = 0
         for group in entry.groups:
             stop = start + len(group.commands)

@@ -94,7 +94,7 @@ async def _run(settings: NodeSettings) -> int:
         announce(listening=str(settings.http))
         _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, _own_raft(settings))
         _warn(settings)
-        _log.debug("state machine: %s", "compiled" if is_compiled() else "interpreted")
+        _log.debug("this node runs %s", "compiled" if is_compiled() else "interpreted")
         comparing = asyncio.create_task(_compare_members(replica, settings.replica.members))
         try:
             failure = await unless_set(asked_to_stop, replica.wait_failed())

@@ -123,7 +123,7 @@ class Driver:
         self.configured(self.engine.configuration)
 
     def _open_engine(self, memory: Memory, start: Start, *, random: Callable[[], float]) -> Engine:
-        engine = Engine(
+        return Engine(
             EngineSettings(
                 memory=memory,
                 start=start,
@@ -134,8 +134,6 @@ class Driver:
                 random=random,
             )
         )
-        engine.apply_until = lambda: self._log.durable_index
-        return engine
 
     async def start(self) -> None:
         """Bind, connect, and start ticking after the members have reported on this disk.
@@ -234,9 +232,6 @@ class Driver:
                 size = self._outbox_bytes.get(connection, 0)
                 self._outbox_bytes[connection] = size + len(entry[0])
 
-    def apply(self, index: int, term: int, command: bytes | None) -> None:
-        self._hooks.apply(index, term, command)
-
     def is_congested(self, peer: str) -> bool:
         connection = self.mesh.connections.get(peer)
         if connection is None or connection.is_congested:
@@ -295,7 +290,7 @@ class Driver:
             self.engine.tick()
             reach("driver.after_tick")
             self._flush()  # Disk and peers can then work while this node applies entries.
-            if self.engine.apply_committed():
+            if self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import BrokenPromise, WireError
 from quorate.cluster.raft.disk_records import DiskRecord, Held, Position
-from quorate.cluster.raft.interfaces import EngineSettings, Message
+from quorate.cluster.raft.interfaces import Message
 from quorate.cluster.raft.log import REGULAR
 from quorate.cluster.raft.log_replication import Replicator
 
@@ -48,10 +48,6 @@ APPLY_SECONDS = 0.02  # How long entries may be applied in one turn of the event
 
 class Engine(Replicator):
     """One member's consensus state. All methods run on one thread and never wait."""
-
-    def __init__(self, settings: EngineSettings) -> None:
-        self.apply_until: Callable[[], int] | None = None  # Returns the last index to apply.
-        super().__init__(settings)
 
     # The driver and the replica use these methods.
 
@@ -83,7 +79,7 @@ class Engine(Replicator):
         super().follows()
 
     def append(self, command: bytes) -> tuple[int, int]:
-        """Append *command* to the leader's log. The hook `apply` reports the outcome.
+        """Append *command* to the leader's log. `apply_committed` reports the outcome.
 
         Returns:
             The entry's index and term. If an entry of another term is applied at this index,
@@ -125,16 +121,14 @@ class Engine(Replicator):
             self._continue_transfer(self._transfer_to)
         self._replicate_news()
 
-    def apply_committed(self) -> bool:
+    def apply_committed(self, apply: Callable[[int, int, bytes | None], None]) -> bool:
         """Apply committed entries that are on this disk, for a limited time. True if some are left.
 
         If an entry fails, the error is raised and the entry is not tried again. pysyncobj would
         hang or apply it twice (D6, D7).
         """
         log, applied = self.log, self.applied_index
-        until = self.commit_index
-        if self.apply_until is not None:
-            until = min(until, self.apply_until())
+        until = self.certain_index
         if until <= applied:
             return False
         first = log.first_index
@@ -143,7 +137,7 @@ class Engine(Replicator):
         deadline = self.clock() + APPLY_SECONDS
         for command, index, term in log[applied + 1 - first : until + 1 - first]:
             reach("engine.before_apply")
-            self._hooks.apply(index, term, command[1:] if command[:1] == REGULAR else None)
+            apply(index, term, command[1:] if command[:1] == REGULAR else None)
             self.applied(index)
             if self.clock() > deadline:
                 break

@@ -57,9 +57,6 @@ class EngineHooks(Protocol):
         An urgent message claims nothing about the log and is sent at once.
         """
 
-    def apply(self, index: int, term: int, command: bytes | None) -> None:
-        """Apply one committed entry. *command* is None for an internal entry. Must not raise."""
-
     def is_congested(self, peer: str) -> bool:
         """Whether data for *peer* is produced faster than it is sent."""
 

@@ -7,6 +7,7 @@ al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import tempfile
@@ -16,9 +17,12 @@ from typing import Protocol
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError
-from quorate.cluster.raft.durable import sync, sync_data
 
 _DRAFT_SYNC_BYTES = 1024 * 1024
+# macOS has no `fdatasync`, and its `fsync` leaves data in the disk's own cache. Apple's manual page
+# fsync(2) says to use F_FULLFSYNC instead. Some file systems support only `fsync`.
+_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+_UNSUPPORTED = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 
 
 class AppendFile(Protocol):
@@ -73,6 +77,22 @@ class Storage(Protocol):
 
     def close(self) -> None:
         """Unlock the directory for other processes."""
+
+
+def sync_data(descriptor: int) -> None:
+    """Return when the file's content and size are durable."""
+    if _FULL_SYNC is None:
+        os.fdatasync(descriptor)
+    else:
+        _sync_fully(descriptor, _FULL_SYNC)
+
+
+def sync(descriptor: int) -> None:
+    """Return when the file or directory is durable with all its metadata."""
+    if _FULL_SYNC is None:
+        os.fsync(descriptor)
+    else:
+        _sync_fully(descriptor, _FULL_SYNC)
 
 
 def open_draft(directory: Path, *, prefix: str = "tmp") -> Draft:
@@ -212,6 +232,15 @@ class _File:
 
     def close(self) -> None:
         os.close(self._descriptor)
+
+
+def _sync_fully(descriptor: int, request: int) -> None:
+    try:
+        fcntl.fcntl(descriptor, request)
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise
+        os.fsync(descriptor)
 
 
 def _sync_directory(path: Path) -> None:

@@ -184,16 +184,13 @@ class Leading:
             index, _ = self._engine.append(codec.pack_entry(*self._stamp(), groups))
             self._appended.append((index, commands, size, self._loop.time()))
 
-    def applied(self, index: int) -> None:
-        """Record that this node has applied the log up to *index*."""
-        while self._appended and self._appended[0][0] <= index:
-            _, commands, size, _ = self._appended.popleft()
-            self.backlog.remove(commands, size)
-
     def committed(self, index: int) -> None:
-        """Record how long it took to commit the entry at *index*, which is applied next."""
-        if self._appended and self._appended[0][0] == index:
-            self._committed.append((index, self._loop.time() - self._appended[0][3]))
+        """Record that the entry at *index* is committed, and how long that took."""
+        while self._appended and self._appended[0][0] <= index:
+            at, commands, size, appended_at = self._appended.popleft()
+            self.backlog.remove(commands, size)
+            if at == index:
+                self._committed.append((index, self._loop.time() - appended_at))
 
     def commit_seconds(self, index: int) -> float | None:
         """How long a majority took to store an entry; None if it is old or from another leader."""

@@ -62,14 +62,7 @@ def _skip_the_fsync(stack: ExitStack) -> None:
     profile="alone",
 )
 def _apply_beyond_durable(stack: ExitStack) -> None:
-    def make(original: Any) -> Any:
-        def apply_committed(self: Engine) -> bool:
-            self.apply_until = None
-            return bool(original(self))
-
-        return apply_committed
-
-    replace(stack, Engine, "apply_committed", make)
+    replace(stack, Engine, "certain_index", lambda _original: property(lambda e: e.commit_index))
 
 
 @planted("truncate-without-conflict", "D2: only a conflict truncates the log", profile="late-words")

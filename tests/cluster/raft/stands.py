@@ -26,9 +26,6 @@ class Outbox(EngineHooks):
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:  # noqa: ARG002
         self.sent.append((peer, message))
 
-    def apply(self, index: int, term: int, command: bytes | None) -> None:
-        """Do nothing: this engine has no state machine."""
-
     def is_congested(self, peer: str) -> bool:  # noqa: ARG002 - the interface's
         return False
 
