@@ -36,7 +36,8 @@ def unpack(directory: Path) -> Path:
         said = done.stderr.decode(errors="replace").strip()
         raise NotInHistory(f"{REPOSITORY} has no commit {COMMIT} in its history: {said}")
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        archive.extractall(directory, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # New in Python 3.11.4.
+        archive.extractall(directory)  # noqa: S202 - the archive is from this repository.
     return directory
 
 
