@@ -109,10 +109,12 @@ class Snapshots:
                 self._pace.hurry()
         elif growth > OVERDUE_GROWTH:
             self.take()
-        else:
-            self._turns.report(WAITING if growth > 1 else IDLE)
+        elif growth > 1:
+            self._turns.report(WAITING)
             if self._turns.has_turn:
                 self._start()
+        elif self._turns.reported != IDLE:
+            self._turns.report(IDLE)
 
     def take(self) -> asyncio.Task[None]:
         """Take a snapshot now, or finish the one in progress, at full speed."""

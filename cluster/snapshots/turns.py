@@ -27,29 +27,27 @@ class SnapshotTurns:
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self._engine = driver.engine
-        self._reported = IDLE
+        self.reported = IDLE
         self.has_turn = False  # Whether this node was waiting, and may start now.
         # On the leader: the nodes that are not idle, in the order of their reports.
         self._stages: dict[str, str] = {}
 
     def report(self, stage: str) -> None:
         """Note this node's current stage. Called often; only changes are sent."""
-        if stage != self._reported:
-            self._reported = stage
+        if stage != self.reported:
+            self.reported = stage
             self.has_turn = False
             self._tell_leader(stage)
-        if self._stages and WRITING not in self._stages.values():
-            self._give_turn(next(iter(self._stages)))
 
     def leader_changed(self) -> None:
         """Forget all turns. The next `report` informs the new leader."""
         self._stages.clear()
-        self._reported = IDLE
+        self.reported = IDLE
         self.has_turn = False
 
     def peer_disconnected(self, peer: str) -> None:
         """Stop waiting for *peer*."""
-        self._stages.pop(peer, None)
+        self._note(peer, IDLE)
 
     def message(self, peer: str, content: list[Any]) -> None:
         """Process a follower's report, or the leader's permission to start.
@@ -61,7 +59,7 @@ class SnapshotTurns:
             case ["stage", stage] if stage in (IDLE, WAITING, WRITING):
                 self._note(peer, stage)
             case ["turn"]:
-                self.has_turn = self._reported == WAITING
+                self.has_turn = self.reported == WAITING
             case _:
                 raise WireError(f"invalid message about turns for snapshots: {content!r:.80}")
         self._driver.wake()
@@ -79,6 +77,8 @@ class SnapshotTurns:
         self._stages.pop(node_id, None)
         if stage != IDLE:
             self._stages[node_id] = stage
+        if self._stages and WRITING not in self._stages.values():
+            self._give_turn(next(iter(self._stages)))
 
     def _give_turn(self, node_id: str) -> None:
         self._stages[node_id] = WRITING
