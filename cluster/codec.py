@@ -339,7 +339,7 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
     names = [field.name for field in fields(command_type)]
     if not names:
         return lambda _command: ()
-    values = attrgetter(*names)
+    values: Callable[[Any], Any] = attrgetter(*names)  # With one name, it returns no tuple.
     later = tuple(field.default for field in fields(command_type) if "since" in field.metadata)
     if later:
         first = len(names) - len(later)

@@ -39,7 +39,7 @@ from quorate.cluster.raft.storage import AppendFile, Storage
 SEGMENT_BYTES = 16 * 1024 * 1024
 REGULAR = b"\x00"  # The first byte of an entry for the state machine. A no-op begins with 1.
 PLACEHOLDER = b"\x01"  # pysyncobj's no-op. Replaces an entry whose content is in a snapshot.
-_EVICTED = REGULAR + b"evicted"  # Replaces a command that is only on the disk.
+EVICTED = REGULAR + b"evicted"  # Replaces a command that is only on the disk.
 
 
 class Generation(NamedTuple):
@@ -157,7 +157,7 @@ class Log:
         """
         commands: dict[int, bytes] = {}
         for command, index, term in entries:
-            if command == _EVICTED and index not in commands:
+            if command == EVICTED and index not in commands:
                 commands = self._read_frame(index)
             yield commands.get(index, command), index, term
 
@@ -178,7 +178,7 @@ class Log:
             for index in range(max(first, self.first_index), last + 1):
                 command, _, term = self._entries[index - self.first_index]
                 self._evicted[index] = (place, len(command))
-                self._entries[index - self.first_index] = (_EVICTED, index, term)
+                self._entries[index - self.first_index] = (EVICTED, index, term)
 
     def tail_of(self, index: int, *, bytes_max: int, entries_max: int) -> int:
         """The index of the oldest entry to keep when the log before *index* is compacted.

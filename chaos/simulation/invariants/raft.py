@@ -21,7 +21,7 @@ from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.engine import Engine
-from quorate.cluster.raft.log import Log
+from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
 
@@ -384,7 +384,10 @@ def parting(engine: Engine, other: Engine) -> int | None:
     same = theirs[first + 1 - theirs[0][1] : last + 1 - theirs[0][1]]
     if head == same:
         return None
-    return next(a[1] for a, b in zip(head, same, strict=True) if a != b)
+    # Evicted commands are applied, so the comparison of applied entries covers them.
+    pairs = zip(head, same, strict=True)
+    different = (a for a, b in pairs if a != b and (a[2] != b[2] or EVICTED not in (a[0], b[0])))
+    return next((entry[1] for entry in different), None)
 
 
 def _discard(_sentence: str) -> None:
