@@ -28,7 +28,7 @@ class Sheet(NamedTuple):
     why_broken: str
     setting: Setting = USUAL
     promises: tuple[str, ...] = PROMISES
-    # The reason for the result as a clause, such as "the others elected a new leader". Reports put
-    # it after "the longest time without a write was 0.4 s:".
+    # The reason for the result as a clause, such as "the others elected a new leader". Reports show
+    # it as a sentence beside the verdict.
     reason: str = ""
     reason_broken: str = ""

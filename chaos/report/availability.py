@@ -9,7 +9,7 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.lab.history import Row
 from quorate.chaos.report import chart, marks
 from quorate.chaos.report.chart import RIGHT, Scale
-from quorate.chaos.report.lanes import Lane, node_lane, worker_lane
+from quorate.chaos.report.lanes import Lane, node_lane, run_class, worker_lane
 from quorate.chaos.report.marks import Outcome, Sample
 from quorate.chaos.report.markup import Html, join, tag
 
@@ -18,6 +18,11 @@ WORDS = {
     Outcome.REFUSED: "refused by a rule",
     Outcome.FAILED: "failed",
     Outcome.UNKNOWN: "unknown",
+}
+_RUN_WORDS = {
+    "done": "task completed",
+    "ended": "task cancelled or failed",
+    "lost": "task taken back from the worker, or unfinished",
 }
 
 
@@ -85,13 +90,9 @@ def _stacked(lanes: Iterable[Lane], scale: Scale, top: float) -> tuple[Html, flo
 
 
 def _samples(evidence: Evidence, asked: Sequence[Row]) -> list[Sample]:
-    found = marks.samples(asked)
-    hows = {run.how for run in evidence.worker_runs if run.worker in evidence.workers}
-    if hows:
-        found.append(_run_sample("done", "task ran to its end"))
-    if "released" in hows:
-        found.append(_run_sample("lost", "task taken back from the worker"))
-    return found
+    drawn = {run_class(run) for run in evidence.worker_runs if run.worker in evidence.workers}
+    runs = [_run_sample(how, text) for how, text in _RUN_WORDS.items() if how in drawn]
+    return marks.samples(asked) + runs
 
 
 def _run_sample(how: str, text: str) -> Sample:

@@ -38,11 +38,12 @@ class Scale(NamedTuple):
 
 
 def span_of(evidence: Evidence) -> Span:
-    """The time from the first request or fault to the last response or heal."""
+    """The time from the first request or fault to the last response, heal or start of a task."""
     begins = [row.invoked for row in evidence.rows]
     begins += [fault.injected for fault in evidence.faults]
     ends = [fault.healed for fault in evidence.faults]
     ends += [row.returned for row in evidence.rows if math.isfinite(row.returned)]
+    ends += [run.begin for run in evidence.worker_runs]
     begin = min(begins, default=0.0)
     return Span(begin, max([*begins, *ends, begin + 1.0]))
 

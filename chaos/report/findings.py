@@ -36,7 +36,7 @@ def about_the_rest(
     else:
         found = [f"also broken: {', '.join(others)}"] if others else []
     found += [
-        f"not as expected: {each.expected}; seen: {each.observed}"
+        f"expected: {each.expected}; but seen: {each.observed}"
         for each in expectations
         if not each.is_met
     ]

@@ -67,7 +67,7 @@ def worker_lane(worker: str, evidence: Evidence, scale: Scale) -> Lane:
     for at, x, end, run in placed:
         width = max(1.5, float(round(end - x)) - 1)  # Leaves a gap before the next task.
         box = (float(round(x)), _STATE + 1 + _ROW * at, width, _ROW - 2)
-        bars.setdefault(_how(run), set()).add(box)
+        bars.setdefault(run_class(run), set()).add(box)
     parts = [_states(_hurt(worker, evidence.faults), scale, 0.0)]
     parts += [chart.bars(sorted(boxes), f"run {how}") for how, boxes in sorted(bars.items())]
     parts.append(tag("text", "tasks", x=LEFT - 8, y=_STATE + 8, class_="end"))
@@ -80,21 +80,29 @@ def _named(name: str, parts: Iterable[Html]) -> Html:
 
 def _states(states: Iterable[tuple[str, str, Span]], scale: Scale, y: float) -> Html:
     """Draw bars with a class, a text and a time. A text that does not fit is beside its bar."""
+    shown = [(class_, text, span) for class_, text, span in states if span.begin < scale.span.end]
+    taken = [(scale.x(span.begin), scale.x(span.end)) for _class, _text, span in shown]
     parts = []
-    for class_, text, span in states:
-        if span.begin >= scale.span.end:
-            continue
+    for class_, text, span in shown:
         x, width = round(scale.x(span.begin), 1), scale.x(span.end) - scale.x(span.begin)
         place = {"x": x, "y": y + 1, "width": round(max(2.0, width), 1), "height": _STATE - 3}
         parts.append(tag("rect", **place, class_=f"state {class_}"))
         written = len(text) * chart.LETTER
-        fits = width > written + 6
-        # A leader that answers only now and then has many short bars, without room for text.
-        has_room = class_ != "leads" and x + width + written < scale.width - chart.RIGHT
-        if fits or has_room:
-            where = {"x": round(x + 4 if fits else x + width + 3, 1), "y": y + 10}
-            parts.append(tag("text", text, **where, class_="on" if fits else "beside"))
+        if width > written + 6:
+            parts.append(tag("text", text, x=round(x + 4, 1), y=y + 10, class_="on"))
+            continue
+        for left in (x + width + 3, x - written - 3):
+            if _is_free(left, left + written, taken, scale):
+                taken.append((left, left + written))
+                parts.append(tag("text", text, x=round(left, 1), y=y + 10, class_="beside"))
+                break
     return join(*parts)
+
+
+def _is_free(left: float, right: float, taken: Iterable[tuple[float, float]], scale: Scale) -> bool:
+    """Whether the space from *left* to *right* is inside the chart, and has no bar or text."""
+    is_inside = left >= LEFT and right <= scale.width - chart.RIGHT
+    return is_inside and all(right <= begin or end <= left for begin, end in taken)
 
 
 def _hurt(name: str, faults: Sequence[Fault]) -> list[tuple[str, str, Span]]:
@@ -116,7 +124,8 @@ def _by_label(asked: Sequence[Row]) -> dict[str, list[Row]]:
     return found
 
 
-def _how(run: WorkerRun) -> str:
+def run_class(run: WorkerRun) -> str:
+    """The style class of the bar for *run*."""
     if run.how in ("released", UNFINISHED):
         return "lost"
     return "done" if run.how == "completed" else "ended"

@@ -11,7 +11,7 @@ from quorate.chaos.lab.cluster import Expectation, Told
 from quorate.chaos.lab.runner import DOCKER, LOCAL, Outcome, Place
 from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.report.findings import about_tasks, about_the_rest
-from quorate.chaos.report.summary import in_one_sentence
+from quorate.chaos.report.summary import summary
 from quorate.chaos.soak.runner import PROMISES, Soaked
 
 
@@ -40,9 +40,9 @@ class Record:
 
     @property
     def findings(self) -> list[str]:
-        """The run in one sentence, then everything else that went wrong, most important first."""
+        """The summary, then everything else that went wrong, most important first."""
         first, *more = about_tasks(self.promises, self.verdicts) or [""]
-        told = in_one_sentence(self.evidence, finding=first, reason=self.reason)
+        told = summary(self.evidence, finding=first, reason=self.reason)
         return [told, *more, *about_the_rest(self.promises, self.verdicts, self.expectations)]
 
 

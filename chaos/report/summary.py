@@ -1,4 +1,4 @@
-"""A run in one sentence: what was lost, the longest time without a write, and why."""
+"""The summary of a run: what was lost, the longest time without a write, and why."""
 
 from __future__ import annotations
 
@@ -6,23 +6,33 @@ from collections.abc import Sequence
 
 from quorate.chaos.checkers.accounting import account
 from quorate.chaos.checkers.evidence import Evidence, Fault
-from quorate.chaos.lab.history import Gap, longest_outage
+from quorate.chaos.lab.history import Gap, Row, acknowledgements, longest_outage
 
 
-def in_one_sentence(evidence: Evidence, *, finding: str, reason: str) -> str:
-    """Describe a run in one sentence.
+def summary(evidence: Evidence, *, finding: str, reason: str) -> str:
+    """Describe a run in one or two sentences, with the most important fact first.
 
     *finding* says what was lost, or is empty if nothing was. *reason* is a clause that explains the
-    longest time without a write. If it is empty, the sentence names the fault at that time.
+    verdict. If it is empty, the text names the fault during the longest time without a write.
     """
     gap = longest_outage(evidence.rows)
     lost = finding or f"none of {len(account(evidence).acknowledged):,} acknowledged tasks was lost"
     waited = "no client sent a write"
     if gap is not None:
         waited = f"the longest time without a write was {gap.seconds:.2f} s"
-        reason = reason or _fault_during(gap, evidence.faults)
-    told = f"{lost[0].upper()}{lost[1:]}, and {waited}"
-    return f"{told}: {reason}." if reason else f"{told}."
+        if _never_ended(gap, evidence.rows):
+            waited = "writes never resumed"
+        if not reason and (fault := _fault_during(gap, evidence.faults)):
+            waited += f", {fault}"
+    figures = f"{lost}, and {waited}"
+    clauses = (figures, reason) if finding else (reason, figures)
+    return " ".join(f"{clause[0].upper()}{clause[1:]}." for clause in clauses if clause)
+
+
+def _never_ended(gap: Gap, rows: Sequence[Row]) -> bool:
+    """Whether clients sent new submissions after the gap began, and none was acknowledged."""
+    has_tried = any(row.f == "submit" and row.invoked > gap.since for row in rows)
+    return has_tried and all(at <= gap.since for at in acknowledgements(rows))
 
 
 def _fault_during(gap: Gap, faults: Sequence[Fault]) -> str:

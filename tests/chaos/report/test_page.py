@@ -248,14 +248,29 @@ def test_details_are_told_only_in_the_folded_list() -> None:
     assert detail.text in folded
 
 
-def test_the_run_is_told_in_one_sentence_before_anything_else() -> None:
-    told = Page(page(replace(held_record(), reason="node2 took over"))).text
+def test_the_reason_comes_first_if_no_task_was_lost() -> None:
+    told = Page(page(replace(held_record(), reason="a follower took over"))).text
     sentence = (
-        "None of 1 acknowledged tasks was lost, and the longest time without a write was 2.00 s:"
-        " node2 took over."
+        "A follower took over."
+        " None of 1 acknowledged tasks was lost, and the longest time without a write was 2.00 s."
     )
 
     assert told.index(sentence) < told.index("What happened")
+
+
+def test_a_loss_comes_before_its_reason() -> None:
+    first, *_ = replace(broken_record(), reason="the log was not flushed").findings
+
+    assert first.startswith("1 of 300 acknowledged tasks was lost")
+    assert first.endswith(" s. The log was not flushed.")
+
+
+def test_an_outage_that_never_ended_is_told_as_such() -> None:
+    record = held_record()
+    rows = [row(1.0, "node1", Type.OK), row(1.1, "node1", Type.FAIL)._replace(returned=6.0)]
+    first, *_ = replace(record, evidence=replace(record.evidence, rows=rows)).findings
+
+    assert "writes never resumed" in first
 
 
 def test_a_refused_cancel_is_no_failure() -> None:
@@ -275,3 +290,21 @@ def test_workers_have_lanes_with_their_tasks_and_faults() -> None:
     assert "worker1 killed tasks" in parsed.text
     assert "task taken back from the worker" in parsed.text
     assert [each for each in parsed.all("path") if each["class"] == "run lost"]
+
+
+def test_the_legend_explains_only_the_runs_that_are_drawn() -> None:
+    record = held_record()
+    runs = [WorkerRun("worker1", "a", 4.0, 6.0, "cancelled")]
+    seen = replace(record.evidence, workers=["worker1"], worker_runs=runs)
+    told = Page(page(replace(record, evidence=seen))).text
+
+    assert "task cancelled or failed" in told
+    assert "task completed" not in told
+
+
+def test_a_short_outage_at_the_right_edge_has_its_text() -> None:
+    record = held_record()
+    rows = [row(1.0, "node1"), row(30.0, "node1", took=0.7)]
+    told = Page(page(replace(record, evidence=replace(record.evidence, rows=rows)))).text
+
+    assert "no write done for 0.7 s" in told
