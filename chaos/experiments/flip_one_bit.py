@@ -7,6 +7,7 @@ import asyncio
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
+from quorate.chaos.lab.observer import told
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.node.local.cluster import wait_until
@@ -34,7 +35,7 @@ async def method(lab: Lab) -> None:
                 is_met=complaint is not None and place.partition(",")[0] in complaint,
             )
             row = await lab.submit(Process("majority"), leader)
-            lab.expect("the other nodes continue to serve", row.type, is_met=row.type is Type.OK)
+            lab.expect("the other nodes continue to serve", told(row), is_met=row.type is Type.OK)
         await lab.observer.until(
             f"{victim} answers again",
             lambda views: views[victim] is not None,
@@ -76,6 +77,6 @@ SHEET = Sheet(
     ),
     reason="the node refused to start with the damaged log, and the other nodes sent it the data",
     reason_broken=(
-        "the node dropped the damaged end of its log and went on as if it had never been there"
+        "the node silently dropped the damaged part of its log, instead of refusing to start"
     ),
 )

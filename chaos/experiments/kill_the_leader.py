@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from quorate.chaos.experiments.sheet import Sheet
-from quorate.chaos.lab.history import longest_gap
-from quorate.chaos.lab.lab import Lab
+from quorate.chaos.lab.history import acknowledgements, longest_gap
+from quorate.chaos.lab.lab import START_SECONDS, Lab
 from quorate.chaos.lab.setting import Setting
 
 GAP_SECONDS = 2.0
@@ -21,11 +21,18 @@ async def method(lab: Lab) -> None:
         async with lab.killed(old):
             await asyncio.sleep(2 * limit)
             gap = longest_gap(lab.recorder.rows, killed_at, lab.now())
+            has_ended = any(at > gap.since for at in acknowledgements(lab.recorder.rows))
             lab.expect(
                 f"the other nodes acknowledge writes again within {limit:g} s",
-                gap,
+                gap if has_ended else f"still no write after {gap.seconds:.2f} s",
                 is_met=gap.seconds <= limit,
             )
+        # The clients continue until there is a leader, so that the whole outage is measured.
+        await lab.observer.until(
+            "a node leads",
+            lambda views: any(sight and sight.role == "leader" for sight in views.values()),
+            timeout_seconds=START_SECONDS,
+        )
         await asyncio.sleep(2)
 
 
@@ -48,6 +55,6 @@ SHEET = Sheet(
     ),
     reason="the other two nodes had every acknowledged task, and elected a new leader",
     reason_broken=(
-        "one of two nodes is not a majority, so no node could lead until the other was back"
+        "writes stopped until the killed node was back, because one of two nodes is not a majority"
     ),
 )

@@ -31,7 +31,7 @@ async def method(lab: Lab) -> None:
         row = await lab.submit(Process("during"), survivor)
         lab.expect(
             f"{survivor} does not confirm a write: it answers 503 (not written) or 504 (unknown)",
-            f"{row.type}, {row.value}",
+            told(row),
             is_met=row.type is not Type.OK,
         )
         asked = {"id": known.args["id"], "stale": True}
@@ -46,7 +46,7 @@ async def method(lab: Lab) -> None:
 SHEET = Sheet(
     name="kill-the-majority",
     question="Two of three nodes die at once. What can the last one still do for its clients?",
-    prediction="May it continue alone? What would you need to know to allow that?",
+    prediction="May the last node continue alone? What would it need to know for that?",
     explanation=(
         "The last node cannot know whether the other two are dead or still serve clients behind a"
         " broken network. So it accepts no writes, and answers only clients that accept stale"

@@ -7,6 +7,7 @@ import asyncio
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
+from quorate.chaos.lab.observer import told
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.target import alone
@@ -30,18 +31,18 @@ async def method(lab: Lab) -> None:
             first = await in_flight
             lab.expect(
                 "the write in flight may have happened (504) or did not happen (503)",
-                f"{first.type}, {first.value}",
+                told(first),
                 is_met=first.type is not Type.OK,
             )
             later = await lab.submit(Process("later"), old)
             lab.expect(
                 "a later write on the minority's side did not happen (503 no_quorum)",
-                f"{later.type}, {later.value}",
+                told(later),
                 is_met=(later.type, later.value) == (Type.FAIL, "no_quorum"),
             )
             here = await lab.submit(Process("majority"), new)
             lab.expect(
-                "a write on the majority's side succeeds", here.type, is_met=here.type is Type.OK
+                "a write on the majority's side succeeds", told(here), is_met=here.type is Type.OK
             )
         await asyncio.sleep(2)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from quorate.chaos.experiments.sheet import Sheet
 from quorate.chaos.lab.cluster import within
@@ -13,7 +13,7 @@ from quorate.chaos.lab.setting import Setting
 
 OF_EACH = 12
 PRIORITIES = {"low": 1, "normal": 4, "high": 7, "critical": 9}
-BUSY_SECONDS = 2.0  # How long another task keeps the only worker busy.
+BUSY_SECONDS = 120.0  # A task of this length keeps the only worker busy until it is cancelled.
 PATIENCE_SECONDS = 60.0
 
 
@@ -22,7 +22,7 @@ async def method(lab: Lab) -> None:
     busy = await lab.submit(process, node, type="sleep", data=BUSY_SECONDS, priority=9)
     async with within(PATIENCE_SECONDS, "the worker is busy"):
         await lab.seen(lambda event: _is(event.kind, "leased", event.task_id, busy.args["id"]))
-    lab.say(f"steady state: the only worker is busy for {BUSY_SECONDS:g} s, so new tasks wait")
+    lab.say("steady state: a long task keeps the only worker busy, so new tasks wait")
     # The least urgent tasks arrive first: by time of arrival alone, they would run first.
     priority_of: dict[str, int] = {}
     for _ in range(OF_EACH):
@@ -31,6 +31,8 @@ async def method(lab: Lab) -> None:
             if row.type is Type.OK:
                 priority_of[row.args["id"]] = priority
     lab.say(f"{len(priority_of)} tasks of {len(PRIORITIES)} priorities wait")
+    await lab.client.ask(process, "cancel", {"id": busy.args["id"]}, node=node)
+    lab.say("the long task is cancelled, which frees the worker")
     async with within(PATIENCE_SECONDS, "every task is leased"):
         await lab.seen(lambda _event: len(_leased(lab, priority_of)) == len(priority_of))
     order = _leased(lab, priority_of)
@@ -63,14 +65,10 @@ def _leased(lab: Lab, ids: dict[str, int]) -> list[str]:
 
 
 def _runs(priorities: list[int]) -> str:
-    """Return the sequence as run lengths, such as `9 x 12, 7 x 12`."""
-    runs: list[list[int]] = []
-    for priority in priorities:
-        if not runs or runs[-1][0] != priority:
-            runs.append([priority, 0])
-        runs[-1][1] += 1
-    told = ", ".join(f"{priority} x {count}" for priority, count in runs[:8])
-    return told + (", …" if len(runs) > 8 else "")
+    """Return the sequence as run lengths, such as `12 critical, 12 high`."""
+    names = {level: name for name, level in PRIORITIES.items()}
+    runs = [f"{len(list(run))} {names[level]}" for level, run in groupby(priorities)]
+    return ", ".join(runs[:8]) + (", …" if len(runs) > 8 else "")
 
 
 SHEET = Sheet(

@@ -65,5 +65,5 @@ SHEET = Sheet(
     broken=Setting(is_operator_patient=False),
     why_broken="All nodes are restarted at once, so there is no cluster until a majority is back.",
     reason="only one node was restarted at a time, and the leader handed over before it stopped",
-    reason_broken="all nodes were restarted at once",
+    reason_broken="writes stopped, because all nodes were restarted at once",
 )

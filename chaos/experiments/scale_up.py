@@ -47,7 +47,7 @@ async def method(lab: Lab) -> None:
     done = Counter(event.worker_id for event in _completed(lab, ids))
     by_worker = {name: done[lab.target.session_of(name)] for name in lab.target.workers}
     lab.expect(
-        "every new worker completed tasks, and no task was completed twice",
+        "the new workers complete some of the tasks",
         ", ".join(f"{name}: {count}" for name, count in by_worker.items()),
         is_met=all(by_worker[name] for name in newcomers) and sum(by_worker.values()) == len(ids),
     )
@@ -85,5 +85,5 @@ SHEET = Sheet(
         " workers have nothing to do. More workers help only if the workers are the bottleneck."
     ),
     reason="the new workers got waiting tasks as soon as they had joined",
-    reason_broken="two workers had room for all tasks, so none was left for the new ones",
+    reason_broken="more workers did not help, because the first two had a slot for every task",
 )

@@ -39,7 +39,7 @@ async def method(lab: Lab) -> None:
             lost = await waiting
             lab.expect(
                 "the client cannot tell whether the order was accepted",
-                lost.type,
+                told(lost),
                 is_met=lost.type is Type.INFO,
             )
         repeats = [await _repeat(lab, node, key) for node in (first, *others)]
@@ -82,5 +82,5 @@ SHEET = Sheet(
         "Nothing marks the second request as a repeat of the first: the customer pays twice."
     ),
     reason="the client retried with the same idempotency key, so there is one order",
-    reason_broken="the client retried without an idempotency key, so each request became an order",
+    reason_broken="the order was duplicated, because the client retried without an idempotency key",
 )

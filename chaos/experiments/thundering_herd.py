@@ -14,6 +14,7 @@ from quorate.chaos.lab.setting import Setting
 CLIENTS = 200
 WAVES = 3
 ANSWER_SECONDS = 4.0
+OUTCOMES = {Type.OK: "accepted", Type.FAIL: "refused", Type.INFO: "with an unknown outcome"}
 
 
 async def method(lab: Lab) -> None:
@@ -25,7 +26,7 @@ async def method(lab: Lab) -> None:
         rows: list[Row] = []
         for wave in range(WAVES):
             rows += await _wave(lab, wave)
-        outcomes = Counter(str(row.type) for row in rows)
+        outcomes = Counter(OUTCOMES[row.type] for row in rows)
         lab.expect(
             "every client learns whether its request was accepted or refused",
             ", ".join(f"{count} {type_}" for type_, count in outcomes.items()),

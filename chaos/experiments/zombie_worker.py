@@ -70,5 +70,5 @@ SHEET = Sheet(
     broken=Setting(workers=1),
     why_broken="There is no other worker that could run the task.",
     reason="another worker got a newer lease, and the frozen worker's late result was refused",
-    reason_broken="no other worker could take over from the frozen one",
+    reason_broken="the task waited, because no other worker could take over from the frozen one",
 )
