@@ -66,5 +66,7 @@ SHEET = Sheet(
         "that cannot happen."
     ),
     reason="the isolated leader stepped down, and the majority elected a new one",
-    reason_broken="the isolated leader did not step down, and its clients waited for it",
+    reason_broken=(
+        "the isolated leader did not step down, so its clients waited while the other nodes served"
+    ),
 )

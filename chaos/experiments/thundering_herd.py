@@ -42,7 +42,7 @@ async def method(lab: Lab) -> None:
         now = lab.observer.newest[after]
         lab.expect(
             "the load causes no election",
-            f"{after} leads term {now.term if now else '?'}",
+            f"term {term.term if term else '?'} before, term {now.term if now else '?'} after",
             is_met=bool(now and term and now.term == term.term),
         )
 

@@ -49,7 +49,8 @@ def strip(evidence: Evidence) -> Html:
     caption = tag(
         "span",
         "Each node with the writes that were sent to it, and each worker with the tasks that it"
-        " ran. A line shows how long a client waited for its answer. Shaded areas are faults,"
+        " ran. A line shows how long a client waited for its answer. Reads are not drawn, so a"
+        " lane is empty while its clients wait for reads. Shaded areas are faults,"
         " numbered as in the table below.",
     )
     return chart.figure(

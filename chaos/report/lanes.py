@@ -41,10 +41,12 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
     reigns = [("leads", "leads", each) for each in _reigns(evidence.sights, node)]
     faults = _hurt(node, evidence.faults)
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
-    parts, y = [_states([*reigns, *absences], scale, 0.0)], _STATE
+    lines = [[*reigns, *absences, *faults]]
     if any(_overlap(reign, fault) for _, _, reign in reigns for _, _, fault in faults):
-        y += _STATE  # The node considered itself the leader during the fault: show both.
-    parts.append(_states(faults, scale, y - _STATE))
+        # The node considered itself the leader during the fault: show both.
+        lines = [[*reigns, *absences], faults]
+    parts = [_states(line, scale, at * _STATE) for at, line in enumerate(lines)]
+    y = len(lines) * _STATE
     gap = longest_outage(asked)
     if gap is not None and gap.seconds >= GAP_SECONDS:
         silent = Span(gap.since, gap.since + gap.seconds)
@@ -91,10 +93,12 @@ def _states(states: Iterable[tuple[str, str, Span]], scale: Scale, y: float) -> 
         if width > written + 6:
             parts.append(tag("text", text, x=round(x + 4, 1), y=y + 10, class_="on"))
             continue
-        for left in (x + width + 3, x - written - 3):
+        right_of, left_of = x + width + 3, x - 3
+        sides = ((right_of, right_of, "beside"), (left_of - written, left_of, "beside end"))
+        for left, anchor, style in sides:
             if _is_free(left, left + written, taken, scale):
                 taken.append((left, left + written))
-                parts.append(tag("text", text, x=round(left, 1), y=y + 10, class_="beside"))
+                parts.append(tag("text", text, x=round(anchor, 1), y=y + 10, class_=style))
                 break
     return join(*parts)
 

@@ -31,7 +31,7 @@ def summary(evidence: Evidence, *, finding: str, reason: str) -> str:
 
 def _never_ended(gap: Gap, rows: Sequence[Row]) -> bool:
     """Whether clients sent new submissions after the gap began, and none was acknowledged."""
-    has_tried = any(row.f == "submit" and row.invoked > gap.since for row in rows)
+    has_tried = any(row.f == "submit" and row.invoked >= gap.since for row in rows)
     return has_tried and all(at <= gap.since for at in acknowledgements(rows))
 
 
