@@ -29,7 +29,6 @@ from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.queries import (
     GetWorker,
     Progress,
-    Query,
     WorkerLeases,
     WorkerProgress,
 )
@@ -44,8 +43,6 @@ from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.send_buffer import Outbox
 
-A = TypeVar("A")
-
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 
 _ENDS_BY_ITSELF = frozenset({"retrying", "failed", "cancelled"})
@@ -56,7 +53,7 @@ class Pushing:
     """What one worker knows, and what is still to be sent to it."""
 
     def __init__(self, replica: Replica, worker_id: str, outbox: Outbox) -> None:
-        self._replica = replica
+        self._machine = replica.machine
         self._worker_id = worker_id
         self._outbox = outbox
         self._woken = asyncio.Event()
@@ -81,6 +78,9 @@ class Pushing:
     def hear(self, event: Event) -> None:
         """Handle an event of the worker (`notifier.Listener`)."""
         kind = event.kind
+        if kind == "leased":
+            self._woken.set()
+            return
         if kind == "completed":  # The worker knows this: it sent the result.
             self._known.pop(event.lease_token or 0, None)
             return
@@ -92,7 +92,7 @@ class Pushing:
             self._is_draining = True
         elif kind in _GONE:
             self._gone = _GONE[kind]
-        elif kind != "leased":
+        else:
             return
         self._woken.set()
 
@@ -124,10 +124,10 @@ class Pushing:
     async def _send_news(self) -> None:
         if self._is_behind:
             self._is_behind = False
-            await self._compare()
+            self._compare()
         if self._gone is not None:
             return
-        leases = await self._read(WorkerLeases(self._worker_id, above=self._newest_token))
+        leases = self._machine.answer(WorkerLeases(self._worker_id, above=self._newest_token))
         fresh = [lease for lease in leases if lease.token not in self._known]
         if leases:
             above, self._newest_token = self._newest_token, leases[-1].token
@@ -135,13 +135,15 @@ class Pushing:
             await self._send_leases(fresh, above)
         self._send_orders()
 
-    async def _compare(self) -> None:
+    def _compare(self) -> None:
         """Find the known leases that are lost or to be cancelled, and read all leases again."""
-        worker = await self._read(GetWorker(self._worker_id))
+        worker = self._machine.answer(GetWorker(self._worker_id))
         if worker is None or worker.status is WorkerStatus.LOST:
             self._gone = Refusal.WORKER_UNKNOWN if worker is None else Refusal.WORKER_LOST
             return
-        current = {lease.token: lease for lease in await self._read(WorkerLeases(self._worker_id))}
+        current = {
+            lease.token: lease for lease in self._machine.answer(WorkerLeases(self._worker_id))
+        }
         self._lost += [token for token in self._known if token not in current]
         self._known = {token: None for token in self._known if token in current}
         self._cancel += [
@@ -151,7 +153,7 @@ class Pushing:
         self._newest_token = 0
 
     async def _send_leases(self, leases: list[Lease], above: int) -> None:
-        progress = await self._read(WorkerProgress(self._worker_id, above=above))
+        progress = self._machine.answer(WorkerProgress(self._worker_id, above=above))
         for part in _parts(leases, progress):
             content = await written(serializers.leases(part, progress), Format.MSGPACK)
             await self._outbox.wait_writable()
@@ -165,10 +167,6 @@ class Pushing:
         self._outbox.put(frames.packed_push("orders", frames.packed(orders)))
         self._cancel, self._lost = [], []
         self._is_drain_sent = self._is_draining
-
-    async def _read(self, query: Query[A]) -> A:
-        """Read this node's current state, without waiting."""
-        return (await self._replica.read(query, consistency=Consistency.STALE)).value
 
 
 def _parts(leases: list[Lease], progress: tuple[Progress, ...]) -> Iterator[list[Lease]]:

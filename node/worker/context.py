@@ -32,7 +32,7 @@ class Progress:
         """Decode the value left by an earlier attempt. Only its checkpoint is used."""
         if isinstance(value, dict) and "checkpoint" in value and value.keys() <= _MEMBERS:
             return cls(checkpoint=value["checkpoint"])
-        return cls()
+        return NO_PROGRESS
 
     def written(self) -> Any:
         """Return the value that the cluster stores."""
@@ -42,6 +42,8 @@ class Progress:
             return {"checkpoint": self.checkpoint}
         return {"progress": self.shown, "checkpoint": self.checkpoint}
 
+
+NO_PROGRESS = Progress()
 
 log = logging.getLogger("quorate.task")
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import inspect
 import logging
 import threading
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import replace
+from types import CoroutineType
 from typing import Any, Protocol
 
 from quorate.gateway.schema import timestamps
@@ -71,8 +71,9 @@ class Run:
         self._processes = processes
         self._listener = listener
         self._loop = asyncio.get_running_loop()
-        self._progress = Progress.read(lease["progress"])
+        reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
+        scheduled_for = lease.get("scheduled_for")
         self.context = Context(
             task_id=lease["id"],
             type=lease["type"],
@@ -82,10 +83,10 @@ class Run:
             meta=lease["meta"],
             traceparent=lease["traceparent"],
             tracestate=lease.get("tracestate"),  # Older nodes do not send this field.
-            scheduled_for=timestamps.as_datetime(lease.get("scheduled_for")),
-            last_checkpoint=self._progress.checkpoint,
-            on_progress=self._on_progress,
-            on_checkpoint=self._on_checkpoint,
+            scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
+            last_checkpoint=reporter.progress.checkpoint,
+            on_progress=reporter.on_progress,
+            on_checkpoint=reporter.on_checkpoint,
         )
 
     def start(self) -> None:
@@ -98,8 +99,7 @@ class Run:
             if not self._handler.in_process:  # The handler's process converts its arguments itself.
                 arguments = self._handler.read(arguments)
         except GiveUp as error:
-            misfit = self._judge_start(failure(error))
-            self._log(misfit, None)
+            misfit = self._failed(failure(error), None)
             self._listener.on_outcome(self.context.lease_token, misfit)
             return
         self._follow(self._begin(arguments))
@@ -154,10 +154,17 @@ class Run:
         work.add_done_callback(self._on_end)
 
     def _on_end(self, work: asyncio.Future[Any]) -> None:
-        if not work.cancelled() and work.exception() is None and inspect.iscoroutine(work.result()):
-            self._continue(work.result())
+        outcome: Outcome
+        if work.cancelled():
+            outcome = STOPPED
+        elif (error := work.exception()) is not None:
+            outcome = self._failed(failure(error), error)
+        elif isinstance(result := work.result(), CoroutineType):
+            self._continue(result)
+            return
         else:
-            self._listener.on_outcome(self.context.lease_token, self._judge(work))
+            outcome = self._completed(result)
+        self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _continue(self, work: Coroutine[Any, Any, Any]) -> None:
         """Run the coroutine of an async handler whose decorator is a plain function."""
@@ -167,15 +174,16 @@ class Run:
         else:
             self._follow(self._loop.create_task(_contain(work)))
 
-    def _judge(self, work: asyncio.Future[Any]) -> Outcome:
-        if work.cancelled():
-            return STOPPED
-        error = work.exception()
-        outcome = _completed(work.result()) if error is None else failure(error)
-        if isinstance(outcome, Failed):
-            outcome = self._judge_start(outcome)
-            self._log(outcome, error)
-        return outcome
+    def _completed(self, result: Any) -> Outcome:
+        try:
+            return Completed(*kept_with_size(result))
+        except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+            return self._failed(unspeakable(error), None)
+
+    def _failed(self, failed: Failed, error: BaseException | None) -> Failed:
+        failed = self._judge_start(failed)
+        self._log(failed, error)
+        return failed
 
     def _judge_start(self, failed: Failed) -> Failed:
         """Fail a task without a retry if its data was unchecked and several tries to start it
@@ -210,30 +218,39 @@ class Run:
         else:
             log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
 
-    def _on_progress(self, value: Any) -> None:
+
+class _Reporter:
+    """Passes the progress and the checkpoints of a run to its listener, from any thread.
+
+    It is separate from `Run`, because a reference cycle with the context would keep the task's data
+    in memory until the next garbage collection.
+    """
+
+    __slots__ = ("_listener", "_loop", "_token", "progress")
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, listener: Listener, lease: Mapping[str, Any]
+    ) -> None:
+        self._loop = loop
+        self._listener = listener
+        self._token = lease["lease_token"]
+        self.progress = Progress.read(lease["progress"])
+
+    def on_progress(self, value: Any) -> None:
         self._report(shown=kept(value))
 
-    def _on_checkpoint(self, value: Any) -> None:
+    def on_checkpoint(self, value: Any) -> None:
         self._report(checkpoint=kept(value))
 
     def _report(self, **changes: Any) -> None:
         with _PROGRESS_LOCK:  # A handler may use several threads.
-            self._progress = replace(self._progress, **changes)
-            value = self._progress.written()
+            self.progress = replace(self.progress, **changes)
+            value = self.progress.written()
             with contextlib.suppress(RuntimeError):  # The event loop is closed.
-                self._loop.call_soon_threadsafe(
-                    self._listener.on_progress, self.context.lease_token, value
-                )
+                self._loop.call_soon_threadsafe(self._listener.on_progress, self._token, value)
 
 
 _PROGRESS_LOCK = threading.Lock()  # All runs share it, because each holds it only briefly.
-
-
-def _completed(result: Any) -> Outcome:
-    try:
-        return Completed(*kept_with_size(result))
-    except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-        return unspeakable(error)
 
 
 async def _contain(work: Any) -> Any:

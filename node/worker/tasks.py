@@ -120,6 +120,8 @@ class Handler(Generic[P, R]):
         self.parameters = _parameters_after_context(name, function)
         self._signature = inspect.Signature(self.parameters)
         self._named = inspect.Signature(self._by_name())
+        self._names = {each.name for each in self.parameters}
+        self._required = {each.name for each in self.parameters if each.default is each.empty}
         update_wrapper(self, function)
 
     def __call__(self, context: Context, *args: P.args, **kwargs: P.kwargs) -> Any:
@@ -187,7 +189,7 @@ class Handler(Generic[P, R]):
             if argument == ALL_ARGUMENTS and not self._takes_whole(payload):
                 return self._bind_members(payload)
             return {self.parameters[0].name: payload}
-        if any(argument == parameter.name for parameter in self.parameters):
+        if argument in self._names:
             return self._bind_members({argument: payload})
         return self._bind_members(payload)
 
@@ -211,7 +213,9 @@ class Handler(Generic[P, R]):
         Raises:
             NotStarted: the function does not accept them.
         """
-        try:
+        if self._required <= arguments.keys() <= self._names:
+            return
+        try:  # This is much slower, but it says what is wrong.
             self._named.bind(**arguments)
         except TypeError as error:
             raise NotStarted(f"{self.name}: {error}") from None
