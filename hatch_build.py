@@ -34,7 +34,7 @@ STATE_MACHINE = (
     ),
     *("flow_control.unique_tasks", "flow_control.usage"),
     *("memory.quota", "memory.sizes"),
-    *("scheduling.order", "scheduling.paused_queues", "scheduling.queues"),
+    *("scheduling.paused_queues", "scheduling.queues"),
     *("scheduling.ready_tasks", "scheduling.scheduler", "scheduling.sub_queues"),
     *("scheduling.worker_groups", "scheduling.workers"),
     *("tasks.backoff", "tasks.bulk_operations", "tasks.cancel_and_retry", "tasks.dead_letters"),

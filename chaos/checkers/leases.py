@@ -15,8 +15,8 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Type
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.model import AGEING_MS
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
-from quorate.cluster.state_machine.scheduling.order import AGEING_MS
 
 _ENDS_LEASE = frozenset(
     {"completed", "failed", "cancelled", "expired", "retrying", "released", "removed"}

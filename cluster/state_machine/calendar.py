@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import overload
 
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
-from quorate.cluster.state_machine.model import Task, due_key
-from quorate.cluster.state_machine.state import State, by_timer
+from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.state import State
 
 DATES_FROM = 3  # The first version of the rules in which dates are separate from delays.
 
@@ -48,12 +48,6 @@ def run_at_ms(state: State, task: Task) -> int | None:
     if task.run_at_ms is None or not task.is_dated:
         return task.run_at_ms
     return task.run_at_ms - state.calendar_offset_ms
-
-
-def next_key(state: State) -> int | None:
-    """When the next task with a date is due: a `due_key` in wall time."""
-    first = state.dated.first
-    return None if first is None else by_timer(first) - due_key(state.calendar_offset_ms, 0)
 
 
 def set_expiry(state: State, task: Task) -> None:

@@ -13,23 +13,22 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice, takewhile
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.model import TaskStatus
 
 EVENTS_MAX = 10_000
 BYTES_MAX = 4 * 1024 * 1024
-EVENT_BYTES = 300  # Memory of one event without its error.
+EVENT_BYTES: Final = 300  # Memory of one event without its error.
 
-START = Position(0, 0)  # The position before all events: the log starts at index 1.
+START: Final = Position(0, 0)  # The position before all events: the log starts at index 1.
 
 _position = itemgetter(0, 1)
-_error = attrgetter("error")
 
 
 class Ring:
@@ -64,7 +63,7 @@ class Ring:
         events = islice(self._events, start, None)
         return takewhile(lambda event: event.index == index, events)
 
-    def extend(self, events: Sequence[Event]) -> None:
+    def extend(self, events: list[Event]) -> None:
         """Add the events of an entry, and drop the oldest ones above the limits."""
         self._events.extend(events)
         self.bytes_used += _bytes_of_all(events)
@@ -81,9 +80,11 @@ class Ring:
         self.dropped = gone[-1].position
 
 
-def _bytes_of_all(events: Sequence[Event]) -> int:
-    errors = [error for error in map(_error, events) if error is not None]
-    return EVENT_BYTES * len(events) + sum(map(_error_bytes, errors))
+def _bytes_of_all(events: list[Event]) -> int:
+    size = 0
+    for event in events:
+        size += bytes_of(event)
+    return size
 
 
 def bytes_of(event: Event) -> int:
@@ -96,21 +97,21 @@ def _error_bytes(error: str) -> int:
     return len(error) if error.isascii() else 4 * len(error)
 
 
-ENTRIES_MAX = 64  # The limit per timeline, including the submission.
+ENTRIES_MAX: Final = 64  # The limit per timeline, including the submission.
 
 Packed = tuple[Any, ...]
 PackedEntry = tuple[int, int, int, str, str | None, int | None, int | None, str | None]
 
 EMPTY: Packed = (0,)
 # Events that timelines omit: progress changes no status, and a removed task has no timeline.
-LEAVE_NO_ENTRY = ("progress", "removed")
+LEAVE_NO_ENTRY: Final = ("progress", "removed")
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
-_FIELDS = 8
-_KIND = 3
-_WORKER = 4
-ERRORS = slice(_FIELDS, None, _FIELDS)  # The entries' errors; None where there is none.
-LENGTH_MAX = len(EMPTY) + (ENTRIES_MAX - 1) * _FIELDS
+_FIELDS: Final = 8
+_KIND: Final = 3
+_WORKER: Final = 4
+ERRORS: Final = slice(_FIELDS, None, _FIELDS)  # The entries' errors; None where there is none.
+LENGTH_MAX: Final = len(EMPTY) + (ENTRIES_MAX - 1) * _FIELDS
 _STATUS_AFTER: Mapping[str, TaskStatus] = MappingProxyType(
     {
         "ready": TaskStatus.PENDING,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
-ERROR_TOLD_MAX = 256  # How many characters of an error an event has; the task has all.
+ERROR_TOLD_MAX: Final = 256  # How many characters of an error an event has; the task has all.
 
 
 class Position(NamedTuple):
@@ -50,7 +50,7 @@ def values_of_event(event: Event) -> tuple[Any, ...]:
     return event[:-1] if event.schedule is not None else event[:-2]
 
 
-EVENT_KINDS = (
+EVENT_KINDS: Final = (
     *("submitted", "ready", "leased", "released", "retrying", "progress", "cancel_requested"),
     *("completed", "failed", "cancelled", "expired", "removed"),
     *("queue_paused", "queue_resumed"),

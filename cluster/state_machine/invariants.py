@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.scheduling import invariants as scheduling_in
 from quorate.cluster.state_machine.scheduling import workers
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.cluster.state_machine.state import State, by_number, by_timeout
-from quorate.cluster.state_machine.tasks import leases, outcomes, suspects, transitions
+from quorate.cluster.state_machine.tasks import leases, outcomes, suspects, timers, transitions
 
 
 def check(machine: StateMachine) -> list[str]:
@@ -237,7 +237,7 @@ def _sessions(state: State) -> Iterator[str]:
     there = sorted(worker.number for worker in _all_workers(state))
     if sorted([*state.sessions, *state.lost]) != there:
         yield "the sessions do not match the workers"
-    deadlines = [workers.deadline_ms(state, worker) for worker in state.sessions.values()]
+    deadlines = [timers.deadline_ms(state, worker) for worker in state.sessions.values()]
     if deadlines != sorted(deadlines):
         yield "the sessions are not sorted by deadline"
     for worker in state.lost.values():

@@ -1,4 +1,4 @@
-"""The replicated records: tasks, workers and leases.
+"""The replicated records: tasks, workers and leases, and their sort keys.
 
 Plain data: only the modules of `cluster.state_machine` change it. Times are integer milliseconds.
 *Cluster time* advances only while there is a leader; *wall time* always advances and never goes
@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, NamedTuple
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.cluster.state_machine.new_task import Extras, Kind
 
@@ -21,9 +22,9 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.state import Space
     from quorate.cluster.state_machine.tasks.durations import TypeDurations
 
-SLOTS_MAX = 1_000  # The limit for a worker, so that one log entry can handle all its tasks.
-AHEAD_TYPES_MAX = 100  # How many types a worker may ask to lease ahead.
-PAYLOAD_BYTES_MAX = 1 << 20  # Limit for a payload, a result, an error or a progress report.
+SLOTS_MAX: Final = 1_000  # The limit for a worker, so that one log entry can handle all its tasks.
+AHEAD_TYPES_MAX: Final = 100  # How many types a worker may ask to lease ahead.
+PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
 DELIVERIES_KILLED_MAX = 3  # A task fails when this many of its workers in a row were lost.
 
 
@@ -49,16 +50,16 @@ class TaskStatus(StrEnum):
 
 
 # Frequently called code uses these names, because `TaskStatus.PENDING` takes 0.15 µs (Python 3.11).
-PENDING = TaskStatus.PENDING
-PROCESSING = TaskStatus.PROCESSING
-RETRYING = TaskStatus.RETRYING
-SCHEDULED = TaskStatus.SCHEDULED
-COMPLETED = TaskStatus.COMPLETED
-FAILED = TaskStatus.FAILED
-FINAL = frozenset({COMPLETED, FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED})
-WAITING = (SCHEDULED, TaskStatus.BLOCKED, PENDING, RETRYING)  # Neither running nor ended.
+PENDING: Final = TaskStatus.PENDING
+PROCESSING: Final = TaskStatus.PROCESSING
+RETRYING: Final = TaskStatus.RETRYING
+SCHEDULED: Final = TaskStatus.SCHEDULED
+COMPLETED: Final = TaskStatus.COMPLETED
+FAILED: Final = TaskStatus.FAILED
+FINAL: Final = frozenset({COMPLETED, FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED})
+WAITING: Final = (SCHEDULED, TaskStatus.BLOCKED, PENDING, RETRYING)  # Neither running nor ended.
 
-_NUMBER_BITS = 40  # The bits of a `due_key` for the task's number: enough for 10^12 tasks.
+_NUMBER_BITS: Final = 40  # The bits of a `due_key` for the task's number: enough for 10^12 tasks.
 
 
 class WorkerStatus(StrEnum):
@@ -67,6 +68,9 @@ class WorkerStatus(StrEnum):
     ACTIVE = "active"
     DRAINING = "draining"
     LOST = "lost"
+
+
+LOST: Final = WorkerStatus.LOST
 
 
 @dataclass(slots=True, eq=False)
@@ -141,6 +145,12 @@ class SharedKind:
         # The gates that its tasks must pass, and the version of `FlowControl` with these gates.
         self.gates: tuple[tuple[Gate, int], ...] = ()
         self.gates_version = 0
+
+    @property
+    def has_gates(self) -> bool:
+        """Whether a limit applies to these tasks: one that they name, or one of their queue."""
+        home = self.home
+        return len(self.limits) > 0 or home.gate is not None or home.tenant_gates is not None
 
     def submitted(self, pending: int, scheduled: int) -> None:
         """Add new tasks to the counts of their namespace and queue."""
@@ -221,7 +231,7 @@ class Task:
     status: TaskStatus
     created: Moment
     number: int  # Increases in the order of submission.
-    turn: int = 0  # Sort key of waiting tasks, the lowest first: see `order.turn_of`.
+    turn: int = 0  # Sort key of waiting tasks, the lowest first: see `turn_of`.
     run_at_ms: int | None = None
     expires_at_ms: int | None = None  # Wall time at which it expires if it still waits.
     # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
@@ -229,6 +239,41 @@ class Task:
     has_key: bool = False  # Whether it has its key, so that others must wait: see `keys.py`.
     run: Run | None = None
     timer: int | None = None  # Next start, retry, expiry or removal, in wall time: a `due_key`.
+
+
+def key_of(task: Task) -> str | None:
+    """The key of *task*, if any."""
+    return None if task.extras is None else task.extras.key
+
+
+# The order of waiting tasks. Tasks with a higher priority go first, and tasks with the same
+# priority go in order of arrival. Waiting makes up for a lower priority, so no task waits forever.
+
+# A task that arrived this much earlier, in cluster time, goes before a task of the next higher
+# priority.
+AGEING_MS: Final = 300_000
+# A *place* is a unique number that is made from cluster time. A task gets a place when it becomes
+# pending, and a new one when it ends.
+PLACES_PER_MS: Final = 1 << 20
+PLACE_STEP: Final = 1 << 4  # The distance between two places, larger than the number of priorities.
+_TURNS_PER_LEVEL: Final = AGEING_MS * PLACES_PER_MS + 1
+
+by_turn: Final = attrgetter("turn")
+
+
+def turn_of(place: int, priority: int) -> int:
+    """A sort key for waiting tasks, unique for each place and priority.
+
+    One priority level counts as much as arriving `AGEING_MS` earlier. The extra 1 for each level
+    prevents equal keys, because places are multiples of `PLACE_STEP`, which is larger than the
+    number of priorities.
+    """
+    return place - priority * _TURNS_PER_LEVEL
+
+
+def place_of(turn: int, priority: int) -> int:
+    """The place from which `turn_of` made this turn."""
+    return turn + priority * _TURNS_PER_LEVEL
 
 
 def due_key(ms: int, number: int) -> int:

@@ -6,9 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import Task, TaskStatus, by_turn
 from quorate.cluster.state_machine.scheduling import paused_queues
-from quorate.cluster.state_machine.scheduling.order import by_turn
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import Space, State
 from quorate.cluster.state_machine.tasks import idempotency, operations

@@ -7,11 +7,11 @@ select its dict. `hash()` is not used, because it differs between processes.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 V = TypeVar("V")
 
-_ENDING = slice(-2, None)  # The last two digits of a UUID select one of 256 dicts.
+_ENDING: Final = slice(-2, None)  # The last two digits of a UUID select one of 256 dicts.
 
 
 class Table(Generic[V]):

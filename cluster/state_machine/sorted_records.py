@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
-BLOCK_RECORDS = 512  # A block that reaches twice this size is split.
+BLOCK_RECORDS: Final = 512  # A block that reaches twice this size is split.
 
 R = TypeVar("R")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from operator import attrgetter
+from typing import Final
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
@@ -16,10 +17,9 @@ from quorate.cluster.state_machine.flow_control.limit_registry import FlowContro
 from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES, Tally
-from quorate.cluster.state_machine.model import Moment, SharedKind, Task, Worker
+from quorate.cluster.state_machine.model import Moment, SharedKind, Task, Worker, by_turn
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.cluster.state_machine.scheduling.order import by_turn
 from quorate.cluster.state_machine.scheduling.queues import Queues
 from quorate.cluster.state_machine.scheduling.ready_tasks import Ready
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroups
@@ -65,10 +65,10 @@ class Kinds:
             del self._newest[shared.tenant]
 
 
-_new = tuple.__new__
-by_number = attrgetter("number")
-by_timer = attrgetter("timer")
-by_timeout = attrgetter("run.timeout")
+_new: Final = tuple.__new__
+by_number: Final = attrgetter("number")
+by_timer: Final = attrgetter("timer")
+by_timeout: Final = attrgetter("run.timeout")
 
 
 class Space:

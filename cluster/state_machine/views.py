@@ -9,7 +9,14 @@ from operator import attrgetter
 from quorate.cluster.state_machine import calendar, event_history
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
-from quorate.cluster.state_machine.model import Lease, Run, Task, TaskStatus, Worker
+from quorate.cluster.state_machine.model import (
+    PLACES_PER_MS,
+    Lease,
+    Run,
+    Task,
+    TaskStatus,
+    Worker,
+)
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import (
     EXAMINED_MAX,
@@ -42,7 +49,6 @@ from quorate.cluster.state_machine.queries import (
     WorkerProgress,
     WorkerView,
 )
-from quorate.cluster.state_machine.scheduling.order import PLACES_PER_MS, place_of
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases
@@ -90,32 +96,8 @@ def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
 
 def worker_progress(state: State, query: WorkerProgress) -> tuple[Progress, ...]:
     """The progress of a worker's tasks; none if the worker does not exist."""
-    space = state.space(query.namespace)
-    worker = space.workers.get(query.worker_id)
-    if worker is None:
-        return ()
-    found = []
-    for token, task_id in leases.newer(worker, query.above):
-        task = space.tasks[task_id]
-        run = task.run
-        assert run is not None, "a leased task has a run"
-        argument, failed_starts = task.kind.argument, len(run.unstarted_by)
-        moment_ms = None if task.kind.schedule is None else task.run_at_ms
-        waited_ms = _waited_ms(task, run)
-        is_started = run.progress is not None or failed_starts
-        if is_started or argument is not None or moment_ms or waited_ms is not None:
-            reported = run.progress, run.progress_content_type
-            found.append(Progress(token, *reported, argument, failed_starts, moment_ms, waited_ms))
-    return tuple(found)
-
-
-def _waited_ms(task: Task, run: Run) -> int | None:
-    """How long a task was pending before its lease; None if it has no trace context."""
-    if (task.extras or NO_EXTRAS).traceparent is None:
-        return None
-    assert run.leased_at_ms is not None, "a leased task has the time of its lease"
-    since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
-    return max(0, run.leased_at_ms - since_ms)
+    worker = state.space(query.namespace).workers.get(query.worker_id)
+    return () if worker is None else leases.progress_of(state, worker, above=query.above)
 
 
 def count(state: State, query: Count) -> Counts:

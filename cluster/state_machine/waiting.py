@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.flow_control import keys
 from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.model import PENDING, SharedKind, Task, TaskStatus
+from quorate.cluster.state_machine.model import PENDING, SharedKind, Task, TaskStatus, key_of
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
 
@@ -45,7 +44,7 @@ def waiting(state: State, task: Task) -> Waiting:
 
 
 def _for_key(task: Task) -> Waiting | None:
-    key = keys.key_of(task)
+    key = key_of(task)
     if key is None or task.has_key:
         return None
     owner = task.kind.home.keys[key].owner

@@ -6,8 +6,7 @@ sees only this task; the others wait here.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import Task
-from quorate.cluster.state_machine.scheduling.order import place_of
+from quorate.cluster.state_machine.model import Task, place_of
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -31,11 +30,6 @@ class KeyLine:
         self.waiting.remove(task)
         if self.waiting.first is None:
             self.waiting = None
-
-
-def key_of(task: Task) -> str | None:
-    """The key of *task*, if any."""
-    return None if task.extras is None else task.extras.key
 
 
 def claim(home: Queue, task: Task, key: str) -> bool:

@@ -17,7 +17,7 @@ def take(state: State, task: Task) -> None:
         home.tenants.serve(kind.tenant, is_suspect=is_suspect)
     if home.turns.weighted:
         home.served = home.turns.serve(home.served, home.settings.weight)
-    if is_unlimited(kind):
+    if not kind.has_gates:
         return
     flow = state.flow
     for gate, share in flow.gates_of(kind):
@@ -27,8 +27,6 @@ def take(state: State, task: Task) -> None:
 
 def give(state: State, kind: SharedKind) -> None:
     """Free the units that a task used, because its lease has ended."""
-    if is_unlimited(kind):
-        return
     for gate, share in state.flow.gates_of(kind):
         if not gate.give(share):
             continue
@@ -37,12 +35,6 @@ def give(state: State, kind: SharedKind) -> None:
             state.flow.postponed[gate] = None
         else:
             reopen(state, gate)
-
-
-def is_unlimited(kind: SharedKind) -> bool:
-    """Whether tasks of this *kind* pass no gates, as most do."""
-    home = kind.home
-    return not kind.limits and home.gate is None and home.tenant_gates is None
 
 
 def count(state: State, kind: SharedKind) -> None:
@@ -69,15 +61,6 @@ def reopen_postponed(state: State) -> None:
     while state.flow.postponed:
         gate, _ = state.flow.postponed.popitem()
         reopen(state, gate)
-
-
-def take_due(state: State) -> bool:
-    """Open the gate whose rate lets the next task start; return False if none is due."""
-    gate = state.flow.timers.first
-    if gate is None or gate.timer is None or gate.timer[0] > state.flow.now_ms:
-        return False
-    reopen(state, gate)
-    return True
 
 
 def _show(state: State, waiter: Waiter) -> None:

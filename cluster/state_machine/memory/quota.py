@@ -8,22 +8,22 @@ accepted: leases, results, errors and workers.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.memory import sizes
-from quorate.cluster.state_machine.model import SharedKind, Task
+from quorate.cluster.state_machine.model import SharedKind, Task, by_turn
 from quorate.cluster.state_machine.new_task import Kind, NewTask
-from quorate.cluster.state_machine.scheduling.order import by_turn
 from quorate.cluster.state_machine.state import Space, State
 
-_PARTS = 8  # `memory_bytes_max` is divided into this many parts.
-_PARTS_UNENDED = 6  # Parts that tasks may use before they end.
-_PARTS_DETAILED = 4  # If tasks that have not ended use more parts, they store no more exceptions.
-_PARTS_KEPT = 7  # If more parts than this are in use, ended tasks are evicted.
+_PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
+_PARTS_UNENDED: Final = 6  # Parts that tasks may use before they end.
+# If tasks that have not ended use more parts, they store no more exceptions.
+_PARTS_DETAILED: Final = 4
+_PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
 
 
-def claim(state: State, tasks: Iterable[NewTask], *, keys: int) -> Refused | None:
+def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
     """Reserve memory for new tasks and *keys* new idempotency keys, or refuse.
 
     The memory of new kinds and log entries is not included: `share` adds it later.

@@ -8,6 +8,8 @@ lists. Measure them again after adding a field.
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import (
     FINAL,
@@ -20,31 +22,34 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.new_task import Extras, Kind, NewTask, TypeOptions
 from quorate.cluster.state_machine.schedules.records import Definition, Schedule
 
-BLOB_BYTES = 40  # Overhead of a `bytes` object, including rounding.
-TEXT_BYTES = 56  # Overhead of a string.
-PAIR_BYTES = 64  # Size of a pair and of the reference to it in a tuple.
+BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
+TEXT_BYTES: Final = 56  # Overhead of a string.
+PAIR_BYTES: Final = 64  # Size of a pair and of the reference to it in a tuple.
 
-TASK_BYTES = 337
-TIMER_BYTES = 100  # Additional size of a task with a start or expiry time.
-RUN_BYTES = 230
-ENDED_BYTES = 100  # Additional size of an ended task: its removal timer.
-ENTRY_BYTES = 100  # Size of one transition in a timeline.
-EXTRAS_BYTES = 140
-UNSTARTED_BYTES = 40  # Additional size of a task for each worker that could not start it.
-EXCEPTION_BYTES = 180  # Size of one exception without its description, which is a blob.
-TYPE_OPTIONS_BYTES = 700
-SCHEDULE_BYTES = 2_000  # Size of a schedule with its next moments.
-SCHEDULED_BYTES = 150  # Additional size of a task that a schedule submitted.
-MOMENT_BYTES = 187  # Size of a `Moment`, which exists while a task of its log entry is kept.
-KIND_BYTES = 1_500  # Size of a kind with its sub-queue, queue partition and counters.
-WORKER_BYTES = 1_000
-KEY_BYTES = 500  # Size of an idempotency key, or of a record that later tasks are compared with.
-KEYED_BYTES = 500  # Additional size of a task with a key: its entry in the table of keys.
-UNIQUE_BYTES = 500  # Additional size of a unique task.
-LIMITED_BYTES = 2_000  # Additional size of a kind with a tenant or limits.
-LEASE_BYTES = 65  # The part of a lease in the `Worker` record; `RUN_BYTES` includes the rest.
+TASK_BYTES: Final = 337
+TIMER_BYTES: Final = 100  # Additional size of a task with a start or expiry time.
+RUN_BYTES: Final = 230
+ENDED_BYTES: Final = 100  # Additional size of an ended task: its removal timer.
+ENTRY_BYTES: Final = 100  # Size of one transition in a timeline.
+EXTRAS_BYTES: Final = 140
+UNSTARTED_BYTES: Final = 40  # Additional size of a task for each worker that could not start it.
+EXCEPTION_BYTES: Final = 180  # Size of one exception without its description, which is a blob.
+TYPE_OPTIONS_BYTES: Final = 700
+SCHEDULE_BYTES: Final = 2_000  # Size of a schedule with its next moments.
+SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submitted.
+MOMENT_BYTES: Final = 187  # Size of a `Moment`, which exists while a task of its log entry is kept.
+KIND_BYTES: Final = 1_500  # Size of a kind with its sub-queue, queue partition and counters.
+WORKER_BYTES: Final = 1_000
+# Size of an idempotency key, or of a record that later tasks are compared with.
+KEY_BYTES: Final = 500
+KEYED_BYTES: Final = 500  # Additional size of a task with a key: its entry in the table of keys.
+UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
+LIMITED_BYTES: Final = 2_000  # Additional size of a kind with a tenant or limits.
+# The part of a lease in the `Worker` record; `RUN_BYTES` includes the rest.
+LEASE_BYTES: Final = 65
 
-_PLAIN_BYTES = TASK_BYTES + BLOB_BYTES  # A task with an empty payload and no optional fields.
+# A task with an empty payload and no optional fields.
+_PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES
 
 
 def blob_bytes(blob: bytes | None) -> int:
@@ -178,7 +183,7 @@ def ahead_bytes(worker: Worker) -> int:
     return sum([PAIR_BYTES + text_bytes(type_) for type_, _ in worker.ahead])
 
 
-UNBOUNDED_BYTES = (1 << 63) - 1  # The memory limit until a leader sets one.
+UNBOUNDED_BYTES: Final = (1 << 63) - 1  # The memory limit until a leader sets one.
 
 
 class Tally:

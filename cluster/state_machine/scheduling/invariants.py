@@ -5,8 +5,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import Task, TaskStatus, Worker, WorkerStatus
-from quorate.cluster.state_machine.scheduling.order import PLACE_STEP, place_of
+from quorate.cluster.state_machine.model import (
+    PLACE_STEP,
+    Task,
+    TaskStatus,
+    Worker,
+    WorkerStatus,
+    place_of,
+)
 from quorate.cluster.state_machine.scheduling.ready_tasks import partition_key
 from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
 from quorate.cluster.state_machine.scheduling.sub_queues import (

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS, QueueSettings
 from quorate.cluster.state_machine.flow_control.shares import QueueTurns, Tenants
-from quorate.cluster.state_machine.model import WAITING, Task, TaskStatus
-from quorate.cluster.state_machine.scheduling.order import by_turn, place_of
+from quorate.cluster.state_machine.model import WAITING, Task, TaskStatus, by_turn, place_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:

@@ -121,8 +121,9 @@ class Ready:
         """Let new tasks of a tenant wait for the tenant's turns and limits."""
         if head.home.tenants is not None:
             head.share = head.home.tenants.join(head.tenant, head)
-        gates = self.flow.tenant_gates(kind.namespace, head.home, head.tenant, kind.limits)
-        self.flow.attach(head, gates)
+        if kind.has_gates:
+            gates = self.flow.tenant_gates(kind.namespace, head.home, head.tenant, kind.limits)
+            self.flow.attach(head, gates)
 
     def _begin_turns(self, home: Queue, key: QueueKey) -> None:
         """Let the tenants of a queue take turns, because its first tenant has arrived."""
@@ -141,7 +142,8 @@ class Ready:
             home.tenants.leave(head.tenant, head)
             if not home.tenants.by_name:
                 home.tenants = None
-        self.flow.attach(head, ())
+        if head.gates:
+            self.flow.attach(head, ())
         if kind.is_limited:
             sub_queue = partition.limited[kind.type][kind.limits]
             del sub_queue.lanes[kind.tenant]

@@ -13,7 +13,6 @@ from __future__ import annotations
 from heapq import heapify, heappop, heapreplace
 from typing import Final
 
-from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
 from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, by_seat
@@ -149,7 +148,7 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
 def _may_wait_in_worker(state: State, task: Task) -> bool:
     kind = task.kind
     # Keys, limits and timeouts count from the lease, so the handler must start with the lease.
-    if task.has_key or not usage.is_unlimited(kind) or kind.policy.timeout_ms is not None:
+    if task.has_key or kind.has_gates or kind.policy.timeout_ms is not None:
         return False
     run = task.run
     # If the task has crashed its last worker, it needs a slot to become a suspect the next time.

@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING
 from quorate.cluster.state_machine.flow_control.gates import Waiter
 from quorate.cluster.state_machine.flow_control.limit_registry import Limits
 from quorate.cluster.state_machine.flow_control.shares import Tenant
-from quorate.cluster.state_machine.model import Task
-from quorate.cluster.state_machine.scheduling.order import by_turn
+from quorate.cluster.state_machine.model import Task, by_turn
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
@@ -213,18 +212,26 @@ class QueuePartition(Waiter):
             return None
         if not types:
             return self.heads.first
-        found = [self.sub_queues[type_] for type_ in types if type_ in self.sub_queues]
-        if self.limited:
-            for type_ in types:
-                found.extend(self.limited.get(type_, {}).values())
-        return min([each for each in found if each.turn is not None], key=by_order, default=None)
+        best: SubQueue | None = None
+        for type_ in types:
+            best = _earlier(best, self.sub_queues.get(type_))
+            if self.limited:
+                for limited in self.limited.get(type_, {}).values():
+                    best = _earlier(best, limited)
+        return best
+
+
+def _earlier(best: SubQueue | None, other: SubQueue | None) -> SubQueue | None:
+    if other is None or other.turn is None:
+        return best
+    return other if best is None or other.order < best.order else best
 
 
 def next_of(found: list[SubQueue]) -> SubQueue:
     """The sub-queue that is next if tenants or queues take turns.
 
     Within a queue, the tenant whose turn it is comes first. Between queues without weights, the
-    task with the lowest turn comes first (`order.py`). Between queues with weights, the highest
+    task with the lowest turn comes first (`turn_of`). Between queues with weights, the highest
     priority comes first, and then the queue whose turn it is.
     """
     by_home: dict[Queue, SubQueue] = {}

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import attrgetter
+from typing import Final
 
-from quorate.cluster.state_machine.model import SharedKind, Task, Worker
-from quorate.cluster.state_machine.scheduling.order import by_turn
+from quorate.cluster.state_machine.model import SharedKind, Task, Worker, by_turn
 from quorate.cluster.state_machine.scheduling.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.scheduling.sub_queues import (
     QueuePartition,
@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 # Namespace, queues, types, tags, and the node that the members are connected to.
 Profile = tuple[str, tuple[str, ...], tuple[str, ...], tuple[str, ...], str]
 
-by_seat = attrgetter("seat")
+by_seat: Final = attrgetter("seat")
 _by_profile = attrgetter("profile")
 
 

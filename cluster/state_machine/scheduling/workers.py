@@ -14,6 +14,7 @@ arrives through another node gets tasks there.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from quorate.cluster.state_machine.commands import (
     BeginTerm,
@@ -43,13 +44,16 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects
 
 # The first version of the rules in which a worker keeps every task for at least `lease_ms`.
-WHOLE_LEASES_FROM = 3
-BLOCKED_SLOTS_FROM = 3  # The first version of the rules in which heartbeats name blocked slots.
-CODE_VERSIONS_FROM = 3  # The first version of the rules in which workers state a code version.
-FAILURES_COUNTED_FROM = 3  # The first version that counts the failed attempts of each worker.
-AHEAD_FROM = 3  # The first version of the rules in which tasks are leased ahead.
-LOST_REMEMBERED_MS = 3_600_000  # Cluster time for which a lost worker stays listed.
-LOST_REMEMBERED_MAX = 1_000
+WHOLE_LEASES_FROM: Final = 3
+# The first version of the rules in which heartbeats name blocked slots.
+BLOCKED_SLOTS_FROM: Final = 3
+# The first version of the rules in which workers state a code version.
+CODE_VERSIONS_FROM: Final = 3
+# The first version that counts the failed attempts of each worker.
+FAILURES_COUNTED_FROM: Final = 3
+AHEAD_FROM: Final = 3  # The first version of the rules in which tasks are leased ahead.
+LOST_REMEMBERED_MS: Final = 3_600_000  # Cluster time for which a lost worker stays listed.
+LOST_REMEMBERED_MAX: Final = 1_000
 
 
 def register(state: State, command: Register) -> Registered | Refused:
@@ -197,11 +201,6 @@ def begin_term(state: State, command: BeginTerm) -> Ticked:
     return Ticked(0)
 
 
-def deadline_ms(state: State, worker: Worker) -> int:
-    """The cluster time at which a session is lost."""
-    return max(worker.deadline_ms, state.grace_until_ms)
-
-
 def is_owed_time(state: State, worker: Worker) -> bool:
     """Whether a silent worker got its newest task less than `lease_ms` ago."""
     task_id = next(reversed(worker.leases.values()), None)
@@ -286,7 +285,7 @@ def _lost(worker: Worker) -> Refused:
     )
 
 
-OPTIONS_KEPT_FROM = 3  # The first version of the rules in which options are stored.
+OPTIONS_KEPT_FROM: Final = 3  # The first version of the rules in which options are stored.
 
 
 def set_type_options(state: State, command: SetTypeOptions) -> Noted:

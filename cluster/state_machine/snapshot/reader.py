@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     Worker,
     WorkerStatus,
+    key_of,
 )
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Kind, TypeOptions
 from quorate.cluster.state_machine.schedules.records import Definition, Schedule
@@ -176,7 +177,7 @@ class Loader:
         home.size += 1
         home.by_status[task.status] += 1
         transitions.set_timer(state, task)
-        key = keys.key_of(task)
+        key = key_of(task)
         if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
             keys.load(home, task, key)
         transitions.enter(state, task)

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import Task
-from quorate.cluster.state_machine.scheduling.order import by_turn
+from quorate.cluster.state_machine.model import Task, by_turn
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 _Key = tuple[str | None, str | None]  # Queue and type; None means all.

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from quorate.cluster.state_machine.scheduling.order import PLACES_PER_MS, place_of
+from quorate.cluster.state_machine.model import PLACES_PER_MS, place_of
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.model import Run, Task
     from quorate.cluster.state_machine.state import State
 
-COUNTED_FROM = 3  # The first version of the rules that counts durations.
-TYPES_MAX = 100
-OTHER = "_other"  # Stands for all types beyond `TYPES_MAX`. No real type has this name.
+COUNTED_FROM: Final = 3  # The first version of the rules that counts durations.
+TYPES_MAX: Final = 100
+OTHER: Final = "_other"  # Stands for all types beyond `TYPES_MAX`. No real type has this name.
 BOUNDS_MS: Final[tuple[int, ...]] = (
     *(5, 10, 25, 50, 100, 250, 500),
     *(1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000, 1_800_000),

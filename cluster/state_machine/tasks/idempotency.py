@@ -31,17 +31,17 @@ class Remembered(NamedTuple):
 class Keys:
     """All remembered keys, oldest first."""
 
-    __slots__ = ("_by_slot", "_in_order")
+    __slots__ = ("_by_slot", "in_order")
 
     def __init__(self) -> None:
         self._by_slot: Table[Remembered] = Table()
-        self._in_order: deque[Remembered] = deque()
+        self.in_order: deque[Remembered] = deque()
 
     def __len__(self) -> int:
-        return len(self._in_order)
+        return len(self.in_order)
 
     def __iter__(self) -> Iterator[Remembered]:
-        return iter(self._in_order)
+        return iter(self.in_order)
 
     def find(self, slot: str) -> Remembered | None:
         """The submission under this key, if it is remembered."""
@@ -50,17 +50,13 @@ class Keys:
     def add(self, remembered: Remembered) -> None:
         """Add a key that is no older than the others."""
         self._by_slot[remembered.slot] = remembered
-        self._in_order.append(remembered)
-
-    def next_ms(self) -> int | None:
-        """The wall time at which the oldest key is forgotten."""
-        return self._in_order[0].until_ms if self._in_order else None
+        self.in_order.append(remembered)
 
     def forget_due(self, now_ms: int) -> Remembered | None:
         """Forget the oldest key and return it, if it has been remembered for long enough."""
-        if not self._in_order or self._in_order[0].until_ms > now_ms:
+        if not self.in_order or self.in_order[0].until_ms > now_ms:
             return None
-        forgotten = self._in_order.popleft()
+        forgotten = self.in_order.popleft()
         del self._by_slot[forgotten.slot]
         return forgotten
 

@@ -10,32 +10,39 @@ have finished the task.
 
 from __future__ import annotations
 
-import itertools
+from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import (
+    LOST,
     PENDING,
+    PLACES_PER_MS,
     PROCESSING,
     Lease,
+    Run,
     Task,
     TaskStatus,
     Worker,
-    WorkerStatus,
     due_key,
+    place_of,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.queries import Progress
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import durations, transitions
 
 # The first version of the rules in which a run gets the progress of the previous one.
-PROGRESS_KEPT_FROM = 2
+PROGRESS_KEPT_FROM: Final = 2
+
+_new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 
 
 def grant(state: State, task: Task, worker: Worker) -> None:
     """Lease a pending task to a worker. Without a free slot, the task is leased ahead."""
-    usage.take(state, task)
+    if task.kind.has_gates or task.kind.home.has_turns:
+        usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
     durations.add_wait(state, task, run)
@@ -80,7 +87,8 @@ def take_back(state: State, task: Task) -> Worker:
     assert run.lease_token is not None, "a running task has a token"
     worker = task.kind.space.workers[run.worker_id]
     del worker.leases[run.lease_token]
-    usage.give(state, task.kind)
+    if task.kind.has_gates:
+        usage.give(state, task.kind)
     state.bytes_used -= sizes.LEASE_BYTES
     if run.timeout is not None:
         state.timeouts.remove(task)
@@ -106,7 +114,7 @@ def seat(state: State, worker: Worker) -> None:
 
 def renew(state: State, worker: Worker) -> None:
     """Extend a worker's session and leases to `lease_ms` from now, unless the worker is lost."""
-    if worker.status is WorkerStatus.LOST:
+    if worker.status is LOST:
         return
     worker.deadline_ms = state.now.cluster_ms + state.lease_ms
     state.sessions.move_to_end(worker.number)
@@ -146,12 +154,16 @@ def free_slots_of(worker: Worker) -> int:
 def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
     tasks = state.spaces[worker.namespace].tasks
-    return tuple(lease_of(tasks[task_id], token) for token, task_id in newer(worker, above))
+    return tuple([lease_of(tasks[task_id], token) for token, task_id in newer(worker, above)])
 
 
 def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
     """The tokens higher than *above*, with their task ids. Older leases are not read."""
-    found = list(itertools.takewhile(lambda held: held[0] > above, reversed(worker.leases.items())))
+    found = []
+    for token in reversed(worker.leases):
+        if token <= above:
+            break
+        found.append((token, worker.leases[token]))
     found.reverse()
     return found
 
@@ -162,7 +174,7 @@ def lease_of(task: Task, token: int) -> Lease:
     extras = task.extras or NO_EXTRAS
     run = task.run
     assert run is not None, "a leased task has a run"
-    return Lease(
+    values = (
         task.id,
         token,
         kind.type,
@@ -176,6 +188,35 @@ def lease_of(task: Task, token: int) -> Lease:
         kind.priority,
         run.cancel_requested,
     )
+    return _new(Lease, values)
+
+
+def progress_of(state: State, worker: Worker, *, above: int) -> tuple[Progress, ...]:
+    """The additional data of the leases that `held_by` returns, for those that have any."""
+    tasks = state.spaces[worker.namespace].tasks
+    found = []
+    for token, task_id in newer(worker, above):
+        task = tasks[task_id]
+        run = task.run
+        assert run is not None, "a leased task has a run"
+        argument, failed_starts = task.kind.argument, len(run.unstarted_by)
+        moment_ms = None if task.kind.schedule is None else task.run_at_ms
+        waited_ms = _waited_ms(task, run)
+        is_started = run.progress is not None or failed_starts > 0
+        if is_started or argument is not None or moment_ms or waited_ms is not None:
+            progress, form = run.progress, run.progress_content_type
+            values = token, progress, form, argument, failed_starts, moment_ms, waited_ms
+            found.append(_new(Progress, values))
+    return tuple(found)
+
+
+def _waited_ms(task: Task, run: Run) -> int | None:
+    """How long a task was pending before its lease; None if it has no trace context."""
+    if (task.extras or NO_EXTRAS).traceparent is None:
+        return None
+    assert run.leased_at_ms is not None, "a leased task has the time of its lease"
+    since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
+    return max(0, run.leased_at_ms - since_ms)
 
 
 def is_current(task: Task, token: int) -> bool:

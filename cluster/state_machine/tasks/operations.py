@@ -83,10 +83,6 @@ class Operations:
         """The operation to advance next."""
         return next(iter(self.open.values()), None)
 
-    def oldest_finished(self) -> Operation | None:
-        """The operation to forget next."""
-        return next(iter(self.finished.values()), None)
-
     def finish(self, operation: Operation, now_ms: int) -> None:
         """Mark an operation as finished; if too many are remembered, forget the oldest one."""
         del self.open[operation.key]
@@ -97,16 +93,13 @@ class Operations:
 
     def forget_due(self, now_ms: int) -> bool:
         """Forget the oldest finished operation, if it has been remembered for long enough."""
-        due_ms = self.forget_ms()
-        if due_ms is None or due_ms > now_ms:
+        if self.forget_ms() > now_ms:
             return False
         self.finished.popitem(last=False)
         return True
 
-    def forget_ms(self) -> int | None:
-        """The cluster time at which the oldest finished operation is forgotten."""
-        oldest = self.oldest_finished()
-        if oldest is None:
-            return None
+    def forget_ms(self) -> int:
+        """The cluster time at which the oldest finished operation is forgotten. One must exist."""
+        oldest = next(iter(self.finished.values()))
         assert oldest.finished_ms is not None, "a finished operation has an end time"
         return oldest.finished_ms + REMEMBERED_MS

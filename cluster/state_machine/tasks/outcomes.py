@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.cluster.state_machine.commands import (
     Accepted,
     BatchCompleted,
@@ -35,13 +37,13 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
-BATCHES_FROM = 3  # The first version of the rules that has `CompleteBatch`.
+BATCHES_FROM: Final = 3  # The first version of the rules that has `CompleteBatch`.
 # The first version of the rules in which an unstarted run is not an attempt.
-UNSTARTED_RETRIED_FROM = 3
+UNSTARTED_RETRIED_FROM: Final = 3
 # The limit for failed starts in a row. With the delays between them they take ten minutes, which is
 # longer than a rolling deployment.
-UNSTARTED_MAX = 16
-UNSTARTED_BACKOFF = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thousandths=0)
+UNSTARTED_MAX: Final = 16
+UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thousandths=0)
 
 
 def fail_attempt(
@@ -145,7 +147,7 @@ def return_from_lost(state: State, task: Task) -> None:
         run.late_token = run.lease_token
 
 
-_new = tuple.__new__  # Creates an `Accepted` in a third of the usual time.
+_new: Final = tuple.__new__  # Creates an `Accepted` in a third of the usual time.
 
 
 def complete(state: State, command: Complete) -> Accepted | Refused:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import (
@@ -38,7 +39,7 @@ from quorate.cluster.state_machine.tasks.idempotency import (
     slot_of,
 )
 
-_new = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
+_new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 
 
 def submit(state: State, command: Submit) -> Submitted | Refused:
@@ -82,11 +83,13 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
     by_slot: dict[str, bytes] = {}
     unique: dict[UniqueKey, None] = {}
     kind = None
+    has_settings = False
     for new in tasks:
         if new.kind is not kind:
             kind = new.kind
             namespace = kind.namespace
-            there = state.space(namespace).tasks
+            space = state.space(namespace)
+            has_settings = has_settings or bool(space.queues.with_settings)
         if new.idempotency is not None:
             slot = slot_of(namespace, new.idempotency.key)
             remembered = state.keys.find(slot)
@@ -99,7 +102,7 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
             by_slot[slot] = new.idempotency.body
         task_id = new.id
         key = (namespace, task_id)
-        known = there.get(task_id) or by_id.get(key)
+        known = space.tasks.get(task_id) or by_id.get(key)
         if known is None and _has_equal(state, new, unique):
             are_new.append(False)
             continue
@@ -112,14 +115,10 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
         are_new.append(known is None)
     if by_slot and len(state.keys) + len(by_slot) > KEYS_MAX:
         return _keys_full()
-    remembered_keys = len(by_slot)
-    if unique:
-        remembered_keys += _newly_remembered(state, by_id.values())
-    return (
-        _over_length(state, by_id.values())
-        or quota.claim(state, by_id.values(), keys=remembered_keys)
-        or are_new
-    )
+    added = list(by_id.values())
+    remembered_keys = len(by_slot) + (_newly_remembered(state, added) if unique else 0)
+    refused = _over_length(state, added) if has_settings else None
+    return refused or quota.claim(state, added, keys=remembered_keys) or are_new
 
 
 def _has_equal(state: State, new: NewTask, earlier: dict[UniqueKey, None]) -> bool:
@@ -149,10 +148,9 @@ def _newly_remembered(state: State, tasks: Iterable[NewTask]) -> int:
 
 def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
     """The refusal if a queue would get longer than its settings allow."""
-    added: dict[Queue, int] = {}  # How many tasks each queue with settings would get.
+    added: dict[Queue, int] = {}  # How many tasks each queue would get.
     for new in tasks:
-        queues = state.space(new.kind.namespace).queues
-        queue = queues.by_name.get(new.kind.queue) if queues.with_settings else None
+        queue = state.space(new.kind.namespace).queues.by_name.get(new.kind.queue)
         if queue is not None:
             added[queue] = added.get(queue, 0) + 1
     for queue, count in added.items():

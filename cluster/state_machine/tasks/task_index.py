@@ -11,7 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.tasks.error_patterns import PATTERN_WORK, has
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.text_search import has_text, work_of
 
-PAGE_BITS = 9  # A page holds 512 numbers.
+PAGE_BITS: Final = 9  # A page holds 512 numbers.
 
 _number = attrgetter("number")
 

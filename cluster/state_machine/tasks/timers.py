@@ -11,7 +11,7 @@ from collections.abc import Callable
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import quota, sizes
-from quorate.cluster.state_machine.model import SCHEDULED, WorkerStatus, due_ms
+from quorate.cluster.state_machine.model import LOST, SCHEDULED, Task, Worker, due_key, due_ms
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.scheduling import scheduler, workers
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
@@ -58,41 +58,71 @@ def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
 
 def next_cluster_ms(state: State) -> int | None:
     """The cluster time at which the next action is due."""
-    moments = []
-    if state.groups.fresh:
-        moments.append(state.now.cluster_ms)  # The last match did not finish, so it is due now.
-    if quota.next_evicted(state) is not None:
-        moments.append(state.now.cluster_ms)
-    if state.operations.next_open() is not None:
-        moments.append(state.now.cluster_ms)
-    forget_ms = state.operations.forget_ms()
-    if forget_ms is not None:
-        moments.append(forget_ms)
+    now_ms = state.now.cluster_ms
+    next_ms: int | None = None
+    # Work that the last entry has not finished is due now.
+    if state.groups.fresh or state.operations.open or quota.next_evicted(state) is not None:
+        next_ms = now_ms
+    if state.operations.finished:
+        next_ms = _earlier(next_ms, state.operations.forget_ms())
     if state.sessions:
         worker = next(iter(state.sessions.values()))
-        is_lost = worker.status is WorkerStatus.LOST  # The worker's leases must still be revoked.
-        moments.append(state.now.cluster_ms if is_lost else workers.deadline_ms(state, worker))
+        is_lost = worker.status is LOST  # The worker's leases must still be revoked.
+        next_ms = _earlier(next_ms, now_ms if is_lost else deadline_ms(state, worker))
     if state.lost:
-        moments.append(next(iter(state.lost.values())).deadline_ms)
+        next_ms = _earlier(next_ms, next(iter(state.lost.values())).deadline_ms)
     gate = state.flow.timers.first
     if gate is not None and gate.timer is not None:
-        moments.append(gate.timer[0])
+        next_ms = _earlier(next_ms, gate.timer[0])
     first = state.timeouts.first
-    if first is not None:
-        moments.append(due_ms(by_timeout(first)))
-    return min(moments, default=None)
+    return next_ms if first is None else _earlier(next_ms, due_ms(by_timeout(first)))
 
 
 def next_wall_ms(state: State) -> int | None:
     """The wall time at which the next action is due."""
-    task = state.timers.first
-    timer_ms = None if task is None else due_ms(by_timer(task))
-    dated = calendar.next_key(state)
-    dated_ms = None if dated is None else due_ms(dated)
-    schedule_ms = due_moments.next_ms(state)
-    forgotten = state.keys.next_ms(), state.unique_tasks.next_ms()
-    moments = (timer_ms, dated_ms, schedule_ms, *forgotten)
-    return min([ms for ms in moments if ms is not None], default=None)
+    _, due = _next_timer(state)
+    next_ms = None if due is None else due_ms(due)
+    if state.schedules.timers.first is not None:
+        next_ms = _earlier(next_ms, due_moments.next_ms(state))
+    if state.keys.in_order:
+        next_ms = _earlier(next_ms, state.keys.in_order[0].until_ms)
+    if state.unique_tasks.recent:
+        next_ms = _earlier(next_ms, state.unique_tasks.next_ms())
+    return next_ms
+
+
+def _earlier(one: int | None, other: int | None) -> int | None:
+    return one if other is None or (one is not None and one < other) else other
+
+
+def deadline_ms(state: State, worker: Worker) -> int:
+    """The cluster time at which a session is lost."""
+    return max(worker.deadline_ms, state.grace_until_ms)
+
+
+def _next_timer(state: State) -> tuple[Task | None, int | None]:
+    """The task whose timer is due first, and its `due_key` in wall time."""
+    task, dated = state.timers.first, state.dated.first
+    due = None if task is None else task.timer
+    if dated is not None:
+        dated_due: int = by_timer(dated) - due_key(state.calendar_offset_ms, 0)
+        if due is None or dated_due < due:
+            return dated, dated_due
+    return task, due
+
+
+def _open_gate(state: State) -> bool:
+    """Open the gate whose rate lets the next task start."""
+    gate = state.flow.timers.first
+    if gate is None or gate.timer is None or gate.timer[0] > state.flow.now_ms:
+        return False
+    usage.reopen(state, gate)
+    return True
+
+
+def _run_schedule(state: State) -> bool:
+    """Take one step for the schedule that is due first."""
+    return state.schedules.timers.first is not None and due_moments.take_due(state)
 
 
 def _time_out(state: State) -> bool:
@@ -117,8 +147,8 @@ def _lose(state: State) -> bool:
     worker = next(iter(state.sessions.values()), None)
     if worker is None:
         return False
-    if worker.status is not WorkerStatus.LOST:
-        if workers.deadline_ms(state, worker) > state.now.cluster_ms:
+    if worker.status is not LOST:
+        if deadline_ms(state, worker) > state.now.cluster_ms:
             return False
         if workers.is_owed_time(state, worker):
             workers.wait_longer(state, worker)
@@ -138,7 +168,7 @@ def _lose(state: State) -> bool:
 
 def _forget(state: State) -> bool:
     """Remove a worker that was lost long ago."""
-    worker = next(iter(state.lost.values()), None)
+    worker = next(iter(state.lost.values())) if state.lost else None
     if worker is None or worker.deadline_ms > state.now.cluster_ms:
         return False
     workers.forget(state, worker)
@@ -156,12 +186,12 @@ def _evict(state: State) -> bool:
 
 def _forget_operation(state: State) -> bool:
     """Forget an operation that finished long ago."""
-    return state.operations.forget_due(state.now.cluster_ms)
+    return bool(state.operations.finished) and state.operations.forget_due(state.now.cluster_ms)
 
 
 def _forget_key(state: State) -> bool:
     """Forget an idempotency key that has been kept for a day."""
-    if state.keys.forget_due(state.now.wall_ms) is None:
+    if not state.keys.in_order or state.keys.forget_due(state.now.wall_ms) is None:
         return False
     state.bytes_used -= sizes.KEY_BYTES
     return True
@@ -169,7 +199,7 @@ def _forget_key(state: State) -> bool:
 
 def _forget_submission(state: State) -> bool:
     """Accept equal tasks again, because the period of a unique task has ended."""
-    if not state.unique_tasks.forget_due(state.now.wall_ms):
+    if not state.unique_tasks.recent or not state.unique_tasks.forget_due(state.now.wall_ms):
         return False
     state.bytes_used -= sizes.KEY_BYTES
     return True
@@ -177,11 +207,7 @@ def _forget_submission(state: State) -> bool:
 
 def _fire_timer(state: State) -> bool:
     """Start, retry, expire or remove the task whose timer is due."""
-    task = state.timers.first
-    due = None if task is None else by_timer(task)
-    dated = calendar.next_key(state)
-    if dated is not None and (due is None or dated < due):
-        task, due = state.dated.first, dated
+    task, due = _next_timer(state)
     if task is None or due is None or due_ms(due) > state.now.wall_ms:
         return False
     if task.is_dated and task.status is SCHEDULED:
@@ -195,8 +221,8 @@ def _fire_timer(state: State) -> bool:
     return True
 
 
-_RULES_BEFORE: tuple[_Rule, ...] = (usage.take_due, _time_out, _lose, _forget, _evict)
+_RULES_BEFORE: tuple[_Rule, ...] = (_open_gate, _time_out, _lose, _forget, _evict)
 _RULES_AFTER: tuple[_Rule, ...] = (
-    *(due_moments.take_due, _fire_timer),
+    *(_run_schedule, _fire_timer),
     *(_forget_operation, _forget_key, _forget_submission),
 )

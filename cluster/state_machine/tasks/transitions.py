@@ -13,6 +13,8 @@ from quorate.cluster.state_machine.model import (
     FAILED,
     FINAL,
     PENDING,
+    PLACE_STEP,
+    PLACES_PER_MS,
     PROCESSING,
     RETRYING,
     SCHEDULED,
@@ -20,8 +22,9 @@ from quorate.cluster.state_machine.model import (
     Task,
     TaskStatus,
     due_key,
+    key_of,
+    turn_of,
 )
-from quorate.cluster.state_machine.scheduling.order import PLACE_STEP, PLACES_PER_MS, turn_of
 from quorate.cluster.state_machine.state import State
 
 
@@ -64,7 +67,7 @@ def enter(state: State, task: Task) -> None:
     if status is PENDING:
         kind = task.kind
         kind.level.add(task)
-        key = keys.key_of(task)
+        key = key_of(task)
         if key is None or keys.claim(kind.home, task, key):
             _show(state, task)
     elif status is FAILED:
@@ -84,7 +87,7 @@ def _show(state: State, task: Task) -> None:
 
 def release_key(state: State, task: Task) -> None:
     """Give the key of an ended task to the next task that waits for it."""
-    key = keys.key_of(task)
+    key = key_of(task)
     assert key is not None, "only a task with a key can release one"
     following = keys.release(task.kind.home, task, key)
     if following is not None:
@@ -100,7 +103,7 @@ def _leave(state: State, task: Task) -> None:
     if status is PENDING:
         kind = task.kind
         kind.level.remove(task)
-        key = keys.key_of(task)
+        key = key_of(task)
         if key is None or task.has_key:
             state.ready.remove(task)
         else:

@@ -8,8 +8,15 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Offer
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.model import Run, SharedKind, TaskStatus, Worker, WorkerStatus
-from quorate.cluster.state_machine.scheduling.order import by_turn, turn_of
+from quorate.cluster.state_machine.model import (
+    Run,
+    SharedKind,
+    TaskStatus,
+    Worker,
+    WorkerStatus,
+    by_turn,
+    turn_of,
+)
 from quorate.cluster.state_machine.scheduling.sub_queues import QueuePartition, SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import Node, WorkerGroup
 from quorate.cluster.state_machine.sorted_records import Ordered

@@ -101,7 +101,7 @@ FAULTS = {
     "the key of task second is missing from the index": lambda s: s.keys._by_slot.__delitem__(
         list(s.keys)[1].slot
     ),
-    "the keys are not sorted by end time": lambda s: s.keys._in_order.reverse(),
+    "the keys are not sorted by end time": lambda s: s.keys.in_order.reverse(),
 }
 
 

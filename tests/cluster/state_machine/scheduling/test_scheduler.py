@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, Offer, Release, Submit
+from quorate.cluster.state_machine.model import AGEING_MS, turn_of
 from quorate.cluster.state_machine.new_task import PRIORITY_MAX, NewTask
-from quorate.cluster.state_machine.scheduling.order import AGEING_MS, turn_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.transitions import next_turn
 
