@@ -61,6 +61,19 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
             await failing.result(timeout=20)
 
 
+async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
+    start_cluster: StartCluster, released: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released))
+    async with Client(cluster.urls) as client:
+        handles = await client.submit_many([echo.submission(number) for number in range(100)])
+
+        async with working(cluster.urls[0], echo):
+            ended = [await handle.ended(timeout=20) for handle in handles]
+
+    assert [(each["result"], each["deliveries"]) for each in ended] == [(n, 1) for n in range(100)]
+
+
 async def test_a_released_node_stores_the_trace_of_a_new_client(
     start_cluster: StartCluster, released: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
