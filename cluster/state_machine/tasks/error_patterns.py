@@ -25,8 +25,9 @@ _QUOTED = re.compile(
     r"""["'`](?:(?<![\w…].)|(?<=\bb.))(?:(?<=")[^"]*+"?|(?<=')[^']*+'?|(?<=`)[^`]*+`?)""",
     re.ASCII,
 )
-# A time, an address or a UUID counts as one word.
-_WITH_DIGITS = re.compile(r"\b[a-zA-Z_]*+\d\w*+(?:-\w++|[.:,/+]++[a-zA-Z_]*+\d\w*+)*+", re.ASCII)
+# A time, an address or a UUID counts as one word. The last `*` must not be possessive: early
+# releases of Python 3.11 match possessive groups wrongly.
+_WITH_DIGITS = re.compile(r"\b[a-zA-Z_]*+\d\w*+(?:-\w++|[.:,/+]++[a-zA-Z_]*+\d\w*+)*", re.ASCII)
 
 
 def pattern_of(error: str | None) -> str:
