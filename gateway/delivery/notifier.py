@@ -84,8 +84,7 @@ class Watching:
             self._ring_all()  # Listeners then check the state for missed events.
             try:
                 while batch := await events.batch(BATCH_EVENTS):
-                    for event in batch:
-                        self.dispatch(event)
+                    self.dispatch(*batch)
             except QuorateError as error:
                 _log.warning("event reader restarted: %s", error)
             except Exception as error:  # noqa: BLE001 - One listener's bug must not stop the others.
@@ -95,18 +94,24 @@ class Watching:
             finally:
                 events.close()
 
-    def dispatch(self, event: Event) -> None:
-        """Pass *event* to the listeners of its task and of its worker."""
-        if event.index > self._counted_after:
-            self.told[event.kind] += 1
-            if event.kind in _FLOWS:
-                self.flows[event.queue, event.kind] += 1
-        if event.task_id is not None:
-            for listener in self._by_task.get(event.task_id, ()):
-                listener.hear(event)
-        if event.worker_id is not None:
-            for listener in self._by_worker.get(event.worker_id, ()):
-                listener.hear(event)
+    def dispatch(self, *events: Event) -> None:
+        """Pass each event to the listeners of its task and of its worker."""
+        by_task, by_worker, counted_after = self._by_task, self._by_worker, self._counted_after
+        counts: dict[tuple[str | None, str], int] = {}  # A `dict` is faster than a `Counter`.
+        for event in events:
+            if event.index > counted_after:
+                key = event.queue, event.kind
+                counts[key] = counts.get(key, 0) + 1
+            if event.task_id in by_task:
+                for listener in by_task[event.task_id]:
+                    listener.hear(event)
+            if event.worker_id in by_worker:
+                for listener in by_worker[event.worker_id]:
+                    listener.hear(event)
+        for (queue, kind), count in counts.items():
+            self.told[kind] += count
+            if kind in _FLOWS:
+                self.flows[queue, kind] += count
 
     def take_flows(self) -> Counter[tuple[str | None, str]]:
         """Return how many tasks of each queue were submitted and completed since the last call."""
