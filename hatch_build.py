@@ -49,8 +49,10 @@ STATE_MACHINE = (
         "tasks.type_options",
     ),
 )
+# Do not add modules with async iterators: compiled by this mypyc, they crash the process.
 CLUSTER = (
     *("codec", "crash_points"),
+    *("raft.driver", "raft.log", "raft.progress", "transport.wire"),
     *("replication.admission", "replication.leader", "replication.proposals"),
 )
 MODULES = (

@@ -117,7 +117,7 @@ def pack_command(command: Command[Any]) -> bytes:
     return _pack((code, *values(command)))
 
 
-def unpack_commands(packed: Iterable[bytes]) -> tuple[Command[Any], ...]:
+def unpack_commands(packed: Iterable[object]) -> tuple[Command[Any], ...]:
     """Unpack commands that `pack_command` packed.
 
     Raises:
