@@ -35,7 +35,8 @@ SHEET = Sheet(
     broken=Setting(bug="leader-never-falls-back"),
     why_broken=(
         "The leader does not step down. It accepts requests that it can never commit, so its"
-        " clients wait until the network is repaired."
+        " clients wait until the network is repaired. The other nodes elect a new leader only"
+        " because the old one closes connections on which it has received nothing for two seconds."
     ),
     reason="the leader got no replies and stepped down, and another node took over",
     reason_broken="the leader got no replies but did not step down, so its clients waited",

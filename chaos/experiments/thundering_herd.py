@@ -77,6 +77,6 @@ SHEET = Sheet(
         "Every submission now blocks its node for twenty milliseconds. A single submission does no"
         " harm, but in a burst each one waits for all earlier ones, and the heartbeats wait too."
     ),
-    reason="requests that arrive together share one log entry and one disk write",
+    reason="the cluster stayed stable, because requests that arrive together share one disk write",
     reason_broken="each submission blocked its node for 20 ms, so all others had to wait",
 )

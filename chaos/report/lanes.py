@@ -117,8 +117,9 @@ def _hurt(name: str, faults: Sequence[Fault]) -> list[tuple[str, str, Span]]:
     ]
 
 
-def _overlap(one: Span, other: Span) -> bool:
-    return min(one.end, other.end) - max(one.begin, other.begin) > OVERLAP_SECONDS
+def _overlap(reign: Span, fault: Span) -> bool:
+    shared = min(reign.end, fault.end) - max(reign.begin, fault.begin)
+    return shared >= min(OVERLAP_SECONDS, fault.end - fault.begin)
 
 
 def _by_label(asked: Sequence[Row]) -> dict[str, list[Row]]:
