@@ -18,6 +18,7 @@ from quorate.chaos.lab.runner import LOCAL, TARGETS, Outcome, Place, run
 from quorate.chaos.lab.undo_journal import all_journals
 from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
+from quorate.chaos.report.wording import witness_told
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
 
@@ -108,6 +109,9 @@ def run_experiment(
     usual = f"quorate-chaos-{name}{'-broken' if is_broken else ''}.html"
     file = place_for(report, usual=usual)
     prediction = "" if as_json else _ask(sheet)
+    if not as_json:
+        slow = "" if target == LOCAL else " If the image must be built, this takes minutes."
+        click.echo(f"Starting the cluster.{slow}\n")
 
     def narrate(told: Told) -> None:
         if told.is_detail and not as_json:
@@ -169,11 +173,12 @@ def _summary(outcome: Outcome) -> dict[str, object]:
 
 def _tell(outcome: Outcome, record: Record) -> None:
     click.echo(f"\n{headline(record)}\n")
+    click.echo(f"  {'verdict':12}  {'promise':20} {'checked':7}  reason")
     for name, verdict in outcome.verdicts.items():
         if name in outcome.sheet.promises:
             click.echo(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
             for each in verdict.witness:
-                click.echo(f"                {each}")
+                click.echo(f"                {witness_told(each)}")
     # The headline is repeated below the table, because a user first sees the end of the output.
     click.echo(f"\n{headline(record)}\n\n{record.why}")
 

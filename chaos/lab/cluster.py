@@ -81,6 +81,7 @@ class TestCluster:
         try:
             self._stack.push_async_callback(self.target.stop)
             await self.target.start()
+            self._began = time.monotonic()
             # The number of connections is unlimited, so that no client waits for a free one.
             connector = aiohttp.TCPConnector(limit=0)
             self._session = await self._stack.enter_async_context(
@@ -106,7 +107,7 @@ class TestCluster:
         return self.observer
 
     def now(self) -> float:
-        """Seconds since this object was created. All recorded times are from this clock."""
+        """Seconds since the cluster was ready. All recorded times are from this clock."""
         return time.monotonic() - self._began
 
     def say(self, text: str, *, is_detail: bool = False) -> None:

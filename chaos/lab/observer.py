@@ -77,7 +77,8 @@ def _named(names: Sequence[str]) -> str:
 def told(row: Row) -> str:
     """Describe the reply to a request about a task."""
     if row.type is not Type.OK:
-        return f"{row.type}, {row.value}"
+        outcome = "refused" if row.type is Type.FAIL else "outcome unknown"
+        return f"{outcome} ({row.value})"
     duplicate = ", duplicate" if row.value.get("duplicate") else ""
     return f"{row.type}, {row.value.get('status')}{duplicate}"
 
