@@ -31,7 +31,7 @@ def worker_runs(
     """
     runs: list[WorkerRun] = []
     running: dict[str, WorkerRun] = {}
-    for at, event in arrivals:
+    for at, event in _without_delays(list(arrivals)):
         if event.task_id is None:
             continue
         if event.kind in ENDS and event.task_id in running:
@@ -40,3 +40,16 @@ def worker_runs(
             run = WorkerRun(worker, event.task_id, at, float("inf"), UNFINISHED)
             running[event.task_id] = run
     return sorted([*runs, *running.values()], key=lambda run: run.begin)
+
+
+def _without_delays(arrivals: list[tuple[float, Event]]) -> list[tuple[float, Event]]:
+    """The events with the times at which they happened. A node that is cut off sends them late.
+
+    Within a term, cluster time runs as fast as the experiment's clock. The event that arrived most
+    quickly shows the difference between the two clocks.
+    """
+    offsets: dict[int, float] = {}
+    for at, event in arrivals:
+        offset = at - event.time_ms / 1000
+        offsets[event.term] = min(offset, offsets.get(event.term, offset))
+    return [(event.time_ms / 1000 + offsets[event.term], event) for _, event in arrivals]
