@@ -121,6 +121,7 @@ class Handler(Generic[P, R]):
         self._signature = inspect.Signature(self.parameters)
         self._named = inspect.Signature(self._by_name())
         self._names = {each.name for each in self.parameters}
+        self._positional = [each.name for each in self.parameters if each.kind != each.KEYWORD_ONLY]
         self._required = {each.name for each in self.parameters if each.default is each.empty}
         update_wrapper(self, function)
 
@@ -165,8 +166,11 @@ class Handler(Generic[P, R]):
         """
         is_single = len(self.parameters) == 1
         if is_single and len(args) == 1 and not kwargs:
-            # A shortcut for the most common case: binding is 20 times slower.
             return self._written(self.parameters[0].name, args[0])
+        if args and not kwargs and len(args) == len(self._positional) == len(self.parameters):
+            # These two cases are the most common, and `bind` takes five times as long.
+            names = self._positional
+            return {name: self._written(name, args[at]) for at, name in enumerate(names)}
         try:
             bound = self._signature.bind(*args, **kwargs)
         except TypeError as error:
