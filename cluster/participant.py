@@ -208,6 +208,7 @@ class Participant:
         if channel is Channel.SNAPSHOT:
             self._snapshots.message(peer, content)
             return
+        self._engine.note_clients(peer)
         match content:
             case ["propose" | "refuse", *_]:
                 self._proposals.message(peer, content)

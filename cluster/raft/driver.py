@@ -16,6 +16,7 @@ durable on this node.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import partial
@@ -28,11 +29,16 @@ from quorate.cluster.raft.disk_records import Memory
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.interfaces import AHEAD, EngineSettings, Message, Start, Timing
 from quorate.cluster.raft.log import Generation, Log
+from quorate.cluster.raft.log_thread import run_on
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.connection import WRITE_BUFFER_BYTES_MAX, PeerConnection
 from quorate.cluster.transport.mesh import Mesh
 from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
+
+Outbox = list[tuple[PeerConnection, Message]]
+
+_TIMER_RESOLUTION_SECONDS = 0.001  # A timer of uvloop can run this much too early.
 
 
 class DriverHooks(Protocol):
@@ -94,7 +100,7 @@ class Driver:
         self._log_thread = log_thread
         self._hooks = hooks
         self._timing = timing
-        self._outbox: list[tuple[PeerConnection, Message]] = []
+        self._outbox: Outbox = []
         # The size of the log entries in the outbox, for each connection.
         self._outbox_bytes: dict[PeerConnection, int] = {}
         self._is_writing = False
@@ -103,6 +109,7 @@ class Driver:
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
         self._writer: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._batch_timer: asyncio.TimerHandle | None = None
         self._addresses = dict(addresses)
         self._learners: dict[str, str] = {}
         self._is_new = not log.last_index
@@ -148,8 +155,9 @@ class Driver:
     async def stop(self) -> None:
         """Stop ticking, finish the current write, and close the connections and the log."""
         self.is_stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._timer, self._batch_timer):
+            if timer is not None:
+                timer.cancel()
         if self._writer is not None:
             await asyncio.wait([self._writer])
         await self._disks.stop()
@@ -293,8 +301,21 @@ class Driver:
             if self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()
+            self._plan_batch()
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
             self.fail(error)
+
+    def _plan_batch(self) -> None:
+        if self._batch_timer is None and self.engine.next_batch_at < math.inf:
+            at = self.engine.next_batch_at + _TIMER_RESOLUTION_SECONDS
+            self._batch_timer = self._loop.call_at(at, self._on_batch_timer)
+
+    def _on_batch_timer(self) -> None:
+        self._batch_timer = None
+        if self.engine.next_batch_at <= self._loop.time():
+            self.turn()
+        else:
+            self._plan_batch()
 
     def _flush(self) -> None:
         """Write all changes as one generation, and send the outbox after they are durable."""
@@ -314,13 +335,13 @@ class Driver:
             _deliver([each for each in outbox if each[1]["type"] in AHEAD])
             outbox = [each for each in outbox if each[1]["type"] not in AHEAD]
             reach("driver.after_delivery_ahead")
-        self._writer = self._loop.run_in_executor(self._log_thread, self._log.write, generation)
+        self._writer = run_on(self._log_thread, partial(self._log.write, generation))
         self._writer.add_done_callback(partial(self._written, generation, outbox))
 
     def _written(
         self,
         generation: Generation,
-        outbox: list[tuple[PeerConnection, Message]],
+        outbox: Outbox,
         writer: asyncio.Future[None],
     ) -> None:
         """Called when *generation* is durable: send and apply what depended on it."""
@@ -356,7 +377,7 @@ def _seen(connection: PeerConnection) -> Seen:
     return Seen(connection.heard_at, connection.greeting.http)
 
 
-def _deliver(outbox: list[tuple[PeerConnection, Message]]) -> None:
+def _deliver(outbox: Outbox) -> None:
     """Send the messages of each connection as one frame, in order."""
     by_connection: dict[PeerConnection, list[Message]] = {}
     for connection, message in outbox:

@@ -19,6 +19,7 @@ prevents, with their numbers (D1 … D19) in `docs/raft.md`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 
 from quorate.cluster.crash_points import reach
@@ -98,18 +99,19 @@ class Engine(Replicator):
 
     @property
     def has_work(self) -> bool:
-        """Whether ticking or applying now would have an effect, without waiting for the timer."""
+        """Whether ticking or applying now would have an effect, without waiting for a timer."""
         if self.commit_index > self.applied_index:
             return True
-        return self.is_leader and any(
-            self._lacks_entries(peer, progress) for peer, progress in self._roster.items()
-        )
+        if not self.is_leader or self.next_batch_at < math.inf:
+            return False
+        return any(self._lacks_entries(peer, progress) for peer, progress in self._roster.items())
 
     def tick(self) -> None:
         """Do what is due: hold elections, count votes and acknowledgements, and send entries."""
+        self.next_batch_at = math.inf
         self._mind_the_election()
         if self.is_leader:  # On a follower, pysyncobj's tick would only hold elections.
-            self.doTick(0)
+            self.tick_if_needed()
             self._tick_as_leader()
 
     def _tick_as_leader(self) -> None:

@@ -2,11 +2,16 @@
 
 The number of unanswered entries is limited, and an acknowledgement is never revoked within a term
 (D2, D13, D19). Builds on `follower.py`.
+
+A follower that has clients gets entries and commit indexes at once. The fastest followers that form
+a majority with the leader get entries at once, too. Nobody waits for anything else, so it is sent
+in batches, which followers store and apply in much less time.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 
 from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
@@ -19,6 +24,8 @@ BATCH_BYTES = 4 * 1024 * 1024  # The limit for one append message, unless a sing
 BATCH_ENTRIES = 1_024
 STALL_TIMEOUTS = 5  # A leader steps down if a disk write takes this many election timeouts.
 FLIGHT_ENTRIES = 4_096  # The limit for entries that were sent to a follower but not acknowledged.
+BATCH_SECONDS = 0.01  # The time between two batches for a follower without clients.
+CLIENTS_SECONDS = 1.0  # How long a follower counts as having clients after a request.
 
 
 class Replicator(Follower):
@@ -26,7 +33,7 @@ class Replicator(Follower):
 
     def __init__(self, settings: EngineSettings) -> None:
         self.round = 0  # The newest heartbeat round of this leader, for `ReadIndex`.
-        self._sent_commit = 0
+        self.next_batch_at = math.inf  # When the next tick is needed for a delayed message.
         super().__init__(settings)
 
     def peer_connected(self, peer: str, incarnation: str) -> None:
@@ -34,6 +41,12 @@ class Replicator(Follower):
         super().peer_connected(peer, incarnation)
         if self.is_leader and peer in self._roster.active():
             self._send_heartbeat(peer)
+
+    def note_clients(self, peer: str) -> None:
+        """Record that clients or workers use *peer*, so that no message to it is delayed."""
+        progress = self._roster.get(peer)
+        if progress is not None:
+            progress.has_clients_until = self.clock() + CLIENTS_SECONDS
 
     def begin_round(self) -> int:
         """Ask every follower whether this node still leads; see `has_confirmed`."""
@@ -67,26 +80,43 @@ class Replicator(Follower):
 
     def replicate(self) -> None:
         """Send each follower some of the entries that it lacks, or a heartbeat if it lacks none."""
-        self._sent_commit = self.commit_index
         for peer, progress in self._roster.items():
             if progress.is_linked:
                 self._replicate_to(peer, progress)
 
     def _replicate_news(self) -> None:
         """Send each follower the entries that it lacks; if it lacks none, the new commit index."""
-        is_news = self.commit_index > self._sent_commit
-        self._sent_commit = self.commit_index
+        now = self.clock()
         for peer, progress in self._roster.items():
-            if self._lacks_entries(peer, progress):
+            lacks_entries = self._lacks_entries(peer, progress)
+            if not (
+                lacks_entries or (progress.is_linked and progress.sent_commit < self.commit_index)
+            ):
+                continue
+            due_at = progress.sent_at + BATCH_SECONDS
+            if progress.has_clients_until < now < due_at:
+                self.next_batch_at = min(self.next_batch_at, due_at)
+                if lacks_entries and self._is_needed(progress):
+                    self._send_append(peer, progress, BATCH_ENTRIES)
+                continue
+            progress.sent_at, progress.sent_commit = now, self.commit_index
+            if lacks_entries:
                 self._send_append(peer, progress, BATCH_ENTRIES)
-            elif is_news and progress.is_linked:
+            else:
                 self._announce_commit(peer)
+
+    def _is_needed(self, progress: Progress) -> bool:
+        """Whether a commit, a transfer of leadership or a new member waits for this follower."""
+        if self._transfer_to is not None or not progress.is_counted:
+            return True
+        return progress in self._roster.fastest(self.configuration.votes_needed - 1)
 
     def _replicate_to(self, peer: str, progress: Progress) -> None:
         if progress.next_index <= self.log.first_index:
             self._send_heartbeat(peer)
             self._hooks.needs_snapshot(peer)
             return
+        progress.sent_commit = self.commit_index
         entries_max = BATCH_ENTRIES if self._lacks_entries(peer, progress) else 0
         self._send_append(peer, progress, entries_max)
 
@@ -98,7 +128,7 @@ class Replicator(Follower):
             {
                 "type": "append_entries",
                 "term": self.term,
-                "commit_index": self.commit_index,
+                "commit_index": progress.sent_commit,
                 "prevLogIdx": progress.next_index - 1,
                 "prevLogTerm": log.term_at(progress.next_index - 1),
                 "entries": entries,

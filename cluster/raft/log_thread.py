@@ -62,6 +62,14 @@ class LogThread(Executor):
             self._loop.call_soon_threadsafe(_finish, future, result, error)
 
 
+def run_on(thread: Executor, work: Callable[[], None]) -> asyncio.Future[None]:
+    """Like `run_in_executor`, but without its slow checks if *thread* is a `LogThread`."""
+    if isinstance(thread, LogThread):
+        future: asyncio.Future[None] = thread.submit(work)
+        return future
+    return asyncio.get_running_loop().run_in_executor(thread, work)
+
+
 def _finish(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
     if future.cancelled():
         return

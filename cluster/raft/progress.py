@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, ItemsView
+from operator import attrgetter
 from typing import Any
 
 from quorate.cluster.raft.membership import Configuration, Stage
+
+_match_index = attrgetter("match_index")
 
 
 class Progress:
@@ -15,6 +18,7 @@ class Progress:
     __slots__ = (
         "_goal",
         "_goal_set_at",
+        "has_clients_until",
         "held_index",
         "incarnation",
         "is_counted",
@@ -23,6 +27,8 @@ class Progress:
         "next_index",
         "node",
         "round",
+        "sent_at",
+        "sent_commit",
     )
 
     def __init__(self, node: Any, next_index: int) -> None:
@@ -34,12 +40,15 @@ class Progress:
         self.match_index = 0  # Up to this index, the peer's log is known to match the leader's.
         self.held_index = 0  # The highest index that the peer has acknowledged in this term.
         self.round = 0  # The newest heartbeat round that the peer has answered.
+        self.sent_at = -math.inf  # When the leader last sent the peer a batch.
+        self.sent_commit = 0  # The newest commit index that was sent to the peer.
+        self.has_clients_until = -math.inf  # Until then, clients may be waiting on the peer.
         self._goal = 0  # The end of the log when the current catch-up round started.
         self._goal_set_at = -math.inf
 
     def forget(self) -> None:
         """Forget what is known of the peer's log."""
-        self.match_index = self.held_index = self.round = self._goal = 0
+        self.match_index = self.held_index = self.round = self.sent_commit = self._goal = 0
         self._goal_set_at = -math.inf
 
     def acknowledged(self, index: int) -> None:
@@ -143,6 +152,12 @@ class Roster:
         for progress in self._all.values():
             progress.next_index = next_index
             progress.forget()
+
+    def fastest(self, count: int) -> list[Progress]:
+        """The *count* connected members that have most of the log. Lower ids come first."""
+        peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
+        peers.sort(key=_match_index, reverse=True)
+        return peers[:count]
 
     def reached_by(
         self, configuration: Configuration, own: int, value: Callable[[Progress], int]

@@ -52,6 +52,7 @@ class PlainState(PrivateState):
     """pysyncobj's private state, under readable names."""
 
     clock: Callable[[], float]
+    _next_tick_at = -math.inf  # See `Stock.tick_if_needed`.
     term: int = _alias("_SyncObj__raftCurrentTerm")
     commit_index: int = _alias("_SyncObj__raftCommitIndex")
     applied_index: int = _alias("_SyncObj__raftLastApplied")
@@ -90,6 +91,7 @@ class PlainState(PrivateState):
     def replicate_soon(self) -> None:
         """Make the next tick call `replicate`."""
         self._SyncObj__newAppendEntriesTime = 0
+        self._next_tick_at = -math.inf
 
     # The members that pysyncobj counts.
 
@@ -120,6 +122,8 @@ class PlainState(PrivateState):
     def set_match(self, node: Node, index: int) -> None:
         """Record that *node* has the log up to *index*."""
         self._SyncObj__raftMatchIndex[node] = index
+        if index > self.commit_index:
+            self._next_tick_at = -math.inf
 
     def note_answer(self, node: Node) -> None:
         """Record that *node* answered this leader now."""
@@ -273,6 +277,16 @@ class Stock(PlainState, SyncObj, Rules):
             self.step_down(term)
         if term == self.term and self.log.getVotedForNodeId() is None:
             self._SyncObj__setCurrentTerm(term, _NOBODY)
+
+    def tick_if_needed(self) -> None:
+        """As the leader, let pysyncobj commit entries, send heartbeats and check its majority.
+
+        Between its timers, only an acknowledgement gives it work, unless this node is alone.
+        """
+        now = self.clock()
+        if now >= self._next_tick_at or not self._SyncObj__otherNodes:
+            self._next_tick_at = now + self.timing.heartbeat / 10
+            self.doTick(0)
 
     def hold_election(self) -> None:
         """Raise the term and ask for votes now."""

@@ -67,6 +67,8 @@ class Maintenance:
         self._transfer_if_clock_is_wrong(now)
         for node, connection in self._driver.mesh.connections.items():
             self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)
+        for node in self._machine.worker_nodes:
+            self._engine.note_clients(node)
         decision = self._upgrade.decision() or self._clock.decision() or self._suspension(now)
         if decision is not None:
             self._leading.decide(decision)
