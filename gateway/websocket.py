@@ -210,7 +210,7 @@ class ServedConnection:
             await self._socket.close(code=error.close_code, message=error.reason)
 
     async def _take(self, message: bytes) -> None:
-        """Start the calls of a message. Those of a small message all start at once."""
+        """Start the calls in a message. If the message is small, all its calls start at once."""
         if len(message) <= INLINE_BYTES_MAX:
             for called in frames.read_calls(message):
                 self._begin(called)

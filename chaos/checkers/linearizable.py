@@ -1,4 +1,6 @@
-"""Linearizability: some order of all requests to a task explains every reply and fits real time.
+"""Checks that the requests to each task are linearizable.
+
+There must be an order of the requests that explains every reply and agrees with real time.
 
 The check ignores the log indexes in the replies. Each task is checked as a separate object, which
 is enough because linearizability is local (Herlihy and Wing, 1990, theorem 1). The search is Wing
@@ -102,8 +104,8 @@ def _explain(rows: Sequence[Row]) -> bool | None:
         for number, row in enumerate(rows):
             if done >> number & 1 or row.invoked > first_return:
                 continue
-            # In the first of these states, the task did not change by itself. That is most likely,
-            # so this state is pushed last, and the search tries it first.
+            # Most likely the task did not change by itself, which is the first of these states.
+            # Push that state last, so that the search tries it first.
             after = _steps(row, standing, are_workers_unseen=are_workers_unseen)
             stack.extend((done | 1 << number, each) for each in reversed(after))
     return False
@@ -120,7 +122,10 @@ def _steps(row: Row, standing: Standing, *, are_workers_unseen: bool) -> list[St
 
 
 def _moved(standing: Standing, *, are_workers_unseen: bool) -> tuple[Standing, ...]:
-    """Return the states that a task can reach by itself: by a failed run, a deadline or removal."""
+    """Return the states that a task can reach without a client's request.
+
+    A run may fail, a deadline may pass, or the task may be removed.
+    """
     if standing is ALIVE:
         return (*_AFTER_LIVE, _DONE_UNSEEN) if are_workers_unseen else _AFTER_LIVE
     if standing in (ABSENT, GONE):

@@ -58,7 +58,7 @@ def raft(evidence: Evidence) -> Verdict:
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:
-    """Return whether the node came back with an empty disk in between, which may lower its term."""
+    """Return whether the node restarted with an empty disk in between. Its term may then fall."""
     return any(
         node == after.node and before.at <= at <= after.at for node, at in evidence.begun_anew
     )

@@ -1,7 +1,8 @@
 """A verdict: a checker's result for a run.
 
-`held`, `broken` with the smallest witness found, or `inconclusive`, which never counts as a pass.
-`quorate chaos` uses the numbers of `Status` as its exit statuses.
+A verdict is `held`, `broken` or `inconclusive`. A `broken` verdict includes the smallest
+counterexample that was found. `inconclusive` never counts as a pass. `quorate chaos` uses the
+numbers of `Status` as its exit statuses.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ def inconclusive(checked: int, why: str, *witness: Any) -> Verdict:
 
 
 def worst(verdicts: Iterable[Verdict]) -> Status:
-    """Return the status of a run: broken if any verdict is, else inconclusive if any is."""
+    """Return the worst status of these verdicts. `broken` is worse than `inconclusive`."""
     found = {verdict.status for verdict in verdicts}
     for status in (Status.BROKEN, Status.INCONCLUSIVE):
         if status in found:

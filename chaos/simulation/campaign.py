@@ -24,7 +24,7 @@ AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
 
 
 def shrink(plan: Plan, fails: Callable[[Plan], bool], *, tries: int = 200) -> Plan:
-    """Return the smallest plan found within *tries* runs for which *fails* is still true."""
+    """Shrink the plan as long as *fails* stays true for it, with at most *tries* runs."""
     left = tries
 
     def still_fails(candidate: Plan) -> bool:

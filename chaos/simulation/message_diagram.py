@@ -37,7 +37,7 @@ class Mark(NamedTuple):
 
 
 class Meaning(NamedTuple):
-    """What a kind of message says, in plain English, and its group, which decides the colour."""
+    """The plain-English label of a kind of message, and the group that decides its colour."""
 
     text: str
     group: str
@@ -239,7 +239,7 @@ def _legend(arrows: Iterable[Arrow], width: float, title: str) -> tuple[list[str
 
 
 def _changes(mark: Mark, names: Iterable[str]) -> dict[str, str]:
-    """The node that the event is about, with its new state, if the event changes it."""
+    """Return the event's node and its new state, if the event changes a node's state."""
     for pattern, state in _STATES.items():
         found = pattern.fullmatch(mark.text)
         if found and found[1] in names:

@@ -121,7 +121,7 @@ def _ordinary(plan: Plan) -> Plan:
 def _profiled(
     plan: Plan, profile: WorkloadProfile, *, fixed: Mapping[str, tuple[Any, ...]]
 ) -> Plan:
-    """Shape *plan* as *profile* says, except for the fields in *fixed*, and add its faults."""
+    """Apply the settings and faults of *profile* to *plan*. The fields in *fixed* stay."""
     roll = dice(plan.seed, "faults")
     shape = {**profile.shape, **fixed}
     plan = replace(plan, **{field: roll.choice(choices) for field, choices in shape.items()})

@@ -26,7 +26,7 @@ class Recognizer(Electorate):
     def __init__(self, settings: EngineSettings) -> None:
         self.memory = settings.memory
         self._led_term = 0  # The newest term in which this node was the leader.
-        # Whether another member knows of a start of this node that is not recorded on this disk.
+        # Whether another member remembers a start of this node that this disk has no record of.
         self._has_forgotten = False
         self._ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
         super().__init__(settings)
@@ -104,8 +104,8 @@ class Recognizer(Electorate):
     ) -> None:
         """Process a report from *teller*.
 
-        The report contains the *end* of the log of *teller*, the newest entry that *teller* knows
-        to be *committed*, and its *records* of disks.
+        *end* is the end of the sender's log. *committed* is the newest entry that the sender knows
+        to be committed. *records* are the sender's records of disks.
         """
         is_news = teller not in self._ends or not self._has_forgotten
         self._ends[teller] = end
@@ -115,7 +115,8 @@ class Recognizer(Electorate):
             else:
                 self.memory.merge(record)
         if self._has_forgotten and is_news:
-            # How much this disk held is unknown, but it was no more than the most complete log has.
+            # It is unknown how many entries this disk has lost, so assume that it had the newest
+            # log.
             self.memory.owe(max(self.memory.owed, *self._ends.values()))
         self._check_commit(teller, committed)
         self._give_up_lost_entries()

@@ -59,7 +59,7 @@ class DiskExchange:
         self.is_waiting = True
 
     def start(self, *, is_new: bool) -> None:
-        """Wait for reports, unless this node's disk is new: then it cannot have lost anything."""
+        """Wait for reports. A node with a new disk does not wait, because it has lost nothing."""
         engine = self._engine
         if not is_new:
             members = (member.id for member in engine.configuration.members)
@@ -116,7 +116,7 @@ class DiskExchange:
                 raise WireError(f"invalid message about disks: {content!r:.80}")
 
     def _heard(self, peer: str, *, is_starting: bool) -> None:
-        """Note that *peer* has reported; *is_starting*: whether *peer* still waits for reports."""
+        """Note that *peer* has reported. *is_starting* means that it still waits for reports."""
         self._awaited.discard(peer)
         members = self._engine.configuration.members
         if not is_starting:

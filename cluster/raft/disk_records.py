@@ -58,7 +58,8 @@ class DiskRecord(NamedTuple):
 
     node_id: str
     incarnation: str
-    start: int = 0  # The number of the newest start with this disk; `token` is its random token.
+    # The number of the node's newest start with this disk. `token` is a random id of that start.
+    start: int = 0
     token: str = ""
     term: int = 0  # The newest term that the disk's node is known to have seen.
     held: Held = Held()
@@ -82,7 +83,8 @@ class Memory:
         self.incarnation = incarnation
         self.start = 0  # How many times a node has started with this disk.
         self.tokens: list[str] = []  # The random tokens of the newest starts, the newest last.
-        self.owed: Position = NOWHERE  # The end of the log that this disk once held and has lost.
+        # If this disk has lost entries, the position at which its log once ended.
+        self.owed: Position = NOWHERE
         self.committed = Held()  # The newest entry that is known to be committed.
         self.is_changed = False  # Whether anything has changed since the last `pack`.
         self._records: dict[str, DiskRecord] = {}
@@ -104,7 +106,7 @@ class Memory:
         return age >= 0 and self.tokens[-1 - age] == record.token
 
     def follow(self, record: DiskRecord) -> None:
-        """Number this start after the start in *record*, which this disk does not know."""
+        """Renumber the current start, so that it comes after the forgotten start in *record*."""
         token = self.tokens[-1]
         self.tokens = [record.token]
         self._continue(record.start, token)

@@ -39,8 +39,8 @@ class Elector(Recognizer):
     def begin(self) -> None:
         """Start taking part. If a member has reported a newer log, let it stand for election first.
 
-        Raft is safe with any candidate. But if disks have lost entries and no member has a record
-        of this loss, perhaps only the member with the newest log still has these entries.
+        Raft is safe with any candidate. But disks may have lost entries without any member
+        noticing. The member with the newest log is the most likely to still have them.
         """
         # The random wait keeps nodes that start at the same time from splitting the votes.
         wait = self.timing.heartbeat * self._random()

@@ -67,7 +67,7 @@ class Engine(Replicator):
         )
 
     def leader_contact(self) -> float:
-        """Seconds since this node heard the leader or, if it leads, since a majority answered."""
+        """Seconds since this node heard the leader. On the leader, since a majority answered."""
         if not self.is_leader:
             return self.clock() - self._leader_heard_at
         needed = len(self.configuration.members) // 2

@@ -22,7 +22,7 @@ class Follower(Elector):
 
     def __init__(self, settings: EngineSettings) -> None:
         self._keep_tail = False
-        # A term, and the last index at which this log is known to match that term's leader.
+        # A term and an index. Up to this index, the log is known to match the leader of this term.
         self._matched = (0, 0)
         super().__init__(settings)
 

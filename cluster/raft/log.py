@@ -183,8 +183,8 @@ class Log:
     def tail_of(self, index: int, *, bytes_max: int, entries_max: int) -> int:
         """The index of the oldest entry to keep when the log before *index* is compacted.
 
-        The newest entries are kept first, until there are *entries_max* or their size exceeds
-        *bytes_max*.
+        Some entries just before *index* are kept. *entries_max* limits their number, and
+        *bytes_max* their approximate size.
         """
         start = index
         size = 0

@@ -85,7 +85,7 @@ class Replicator(Follower):
                 self._replicate_to(peer, progress)
 
     def _replicate_news(self) -> None:
-        """Send each follower the entries that it lacks; if it lacks none, the new commit index."""
+        """Send each follower its missing entries. Up-to-date followers get the new commit index."""
         now = self.clock()
         for peer, progress in self._roster.items():
             lacks_entries = self._lacks_entries(peer, progress)
@@ -171,7 +171,7 @@ class Replicator(Follower):
                     progress.held_index,
                     message["next_node_idx"],
                 )
-                progress.held_index = 0  # So the warning is not repeated.
+                progress.held_index = 0  # This prevents a repeated warning.
             progress.next_index = max(message["next_node_idx"], progress.match_index + 1)
             if progress.next_index > self.log.first_index:
                 self.replicate_soon()

@@ -86,7 +86,7 @@ class Configuration(NamedTuple):
         return self._replace(members=tuple(m for m in self.members if m.id != node_id))
 
     def joined_by(self, members: tuple[Member, ...]) -> Configuration:
-        """This configuration, read from a snapshot by a node whose own settings name *members*.
+        """Return this snapshot's configuration. If the cluster is unformed, use *members*.
 
         After a backup was restored, the configuration in the snapshot has no members until the
         cluster has formed. Until then, the members in the settings are used.

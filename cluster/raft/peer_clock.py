@@ -1,4 +1,4 @@
-"""A peer's wall clock, read from its pings, and the uncertainty due to the network delay.
+"""Estimates a peer's wall clock from its pings. The network delay limits the accuracy.
 
 Each ping contains the sender's wall clock and the time of the last ping that it received, so that
 both sides can compute the round trip (Mills, RFC 5905, section 8). Older programs send empty pings,
@@ -34,7 +34,7 @@ class PeerClock:
     ) -> tuple[int, int, int | None, int]:
         """Return the next ping: our wall clock, our loop time, the peer's last ping and its age.
 
-        A question omits the peer's last ping, which makes the peer answer at once.
+        With *is_question*, the peer's last ping is left out. This makes the peer answer at once.
         """
         if self._wall_ms is None or is_question:
             return wall_ms, now_ms, None, 0

@@ -68,7 +68,7 @@ class PlainState(PrivateState):
         self.leader: str | None = None if node is None else node.id
 
     def has_applied_own_term(self) -> bool:
-        """Whether the no-op of this leader's term is applied, and so every entry before it."""
+        """Whether this leader has applied its no-op, and therefore all earlier entries."""
         return self.applied_index >= self._SyncObj__noopIDx
 
     def applied(self, index: int) -> None:
@@ -139,7 +139,7 @@ _NOBODY = ""  # Not a valid id. Stored as this node's vote in a term in which it
 
 
 def _is_true(record: logging.LogRecord) -> bool:
-    """Whether the message that pysyncobj logs is true in Quorate.
+    """Whether a log message of pysyncobj also applies to Quorate.
 
     pysyncobj reports that every late append truncates applied entries. Quorate truncates only on a
     conflict, and a conflict with committed entries stops the node (`follower.py`).
@@ -272,7 +272,7 @@ class Stock(PlainState, SyncObj, Rules):
         self.look_for_leader_later()
 
     def withhold_vote(self, term: int) -> None:
-        """Move to *term*, unless this node is past it, and cast no new vote in it."""
+        """Advance to *term* and cast no new vote in it. Do nothing if this node's term is later."""
         if term > self.term:
             self.step_down(term)
         if term == self.term and self.log.getVotedForNodeId() is None:

@@ -43,8 +43,8 @@ class Electorate(Stock):
     def may_send_ahead(self) -> bool:
         """Whether entries may be sent before this node's own disk has them.
 
-        False if this node decides alone: an entry that it sent early would count as committed
-        before the entry is on any disk, and a learner would apply it.
+        False if this node is a majority by itself: an entry that it sent early would count as
+        committed before the entry is on any disk, and a learner would apply it.
         """
         return self.is_leader and self.configuration.votes_needed > 1
 

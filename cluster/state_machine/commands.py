@@ -350,7 +350,7 @@ class Resume(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class SetCalendar(Command[Noted]):
-    """Set the difference between calendar time and wall time, by the clocks of a majority."""
+    """Set the difference between calendar time and wall time, as a majority of clocks shows it."""
 
     op: ClassVar[str] = "set_calendar"
     offset_ms: int
@@ -378,7 +378,7 @@ class Signed(Command[R_co]):
 
 @dataclass(frozen=True, slots=True)
 class NoteChange(Command[Noted]):
-    """Add an event about a change of the cluster that no other command makes, such as a new member.
+    """Add an event for a cluster change that has no command of its own, such as a new member.
 
     Since version 3 of the rules.
     """

@@ -142,14 +142,14 @@ class Entry(NamedTuple):
 
 
 def extended(timeline: Packed, entry: PackedEntry) -> Packed:
-    """*timeline* with *entry* appended; if it was full, without its oldest entry."""
+    """Return *timeline* with *entry* appended. A full timeline loses its oldest entry."""
     if len(timeline) < LENGTH_MAX:
         return timeline + entry
     return (timeline[0] + 1, *timeline[1 + _FIELDS :], *entry)
 
 
 def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
-    """A timeline from a snapshot. *one* replaces its strings by shared objects.
+    """Load a timeline from a snapshot. The function *one* makes equal strings share one object.
 
     Raises:
         ValueError: the length is wrong.

@@ -44,7 +44,10 @@ class Event(NamedTuple):
 
 
 def values_of_event(event: Event) -> tuple[Any, ...]:
-    """The values to pack. The last two, which older programs do not know, are left out if unset."""
+    """The values to pack.
+
+    The last two are left out if unset, as older programs do not know them.
+    """
     if event.by is not None:
         return event
     return event[:-1] if event.schedule is not None else event[:-2]

@@ -90,7 +90,7 @@ class Moment:
 
 
 class SharedKind:
-    """A kind with direct references to its namespace and queue, so that they are looked up once."""
+    """A kind of task, with references to its namespace and queue that save repeated lookups."""
 
     __slots__ = (
         "argument",
@@ -141,8 +141,11 @@ class SharedKind:
         self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
         self.tasks = 0  # How many tasks have this kind.
         self.durations: TypeDurations | None = None  # Of this type; None before the first run.
-        self.head: Head | None = None  # Where pending tasks wait; outdated if there are none.
-        # The gates that its tasks must pass, and the version of `FlowControl` with these gates.
+        # Where the pending tasks of this kind wait. The value is valid only while there are such
+        # tasks.
+        self.head: Head | None = None
+        # A cache of the gates that these tasks must pass, and the `FlowControl.version` of the
+        # cache.
         self.gates: tuple[tuple[Gate, int], ...] = ()
         self.gates_version = 0
 
@@ -183,7 +186,7 @@ RaisedException = tuple[int, int, bytes, str | None]
 
 @dataclass(slots=True, eq=False)
 class Run:
-    """Data about a task's runs, the newest in detail.
+    """Data about a task's runs. Details are kept only for the newest run.
 
     It is created when the task is leased for the first time, or ends without a lease.
     `deliveries` counts all leases of the task, `attempts` only failed runs.
@@ -236,7 +239,7 @@ class Task:
     expires_at_ms: int | None = None  # Wall time at which it expires if it still waits.
     # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
     is_dated: bool = False
-    has_key: bool = False  # Whether it has its key, so that others must wait: see `keys.py`.
+    has_key: bool = False  # Whether the task holds its key, so that others wait: see `keys.py`.
     run: Run | None = None
     timer: int | None = None  # Next start, retry, expiry or removal, in wall time: a `due_key`.
 
@@ -309,8 +312,8 @@ class Worker:
     tasks_processed: int = 0
     number: int = 0  # Increases in the order of registration.
     asked: int = 0  # The slots stated in the newest offer.
-    # The newest token of any lease when the newest offer arrived. Leases granted under this offer
-    # have higher tokens.
+    # The highest lease token at the time of the worker's newest offer. Leases granted under this
+    # offer have higher tokens.
     epoch_token: int = 0
     # The token of the worker's newest lease. Among equally loaded workers, the worker with the
     # lowest token gets the next task.

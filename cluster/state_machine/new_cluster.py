@@ -20,7 +20,7 @@ LEASES_PER_MS = 1_000
 
 
 def leap(machine: StateMachine, *, log_index: int, wall_ms: int) -> None:
-    """Continue after the entry *log_index* with numbers that no cluster has used until *wall_ms*.
+    """Jump to log indexes and lease tokens that no cluster can have used before *wall_ms*.
 
     This deletes the event history. A client that asks for the events after an old position is told
     that they are no longer stored.

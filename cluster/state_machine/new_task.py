@@ -119,7 +119,7 @@ class Unique(NamedTuple):
     digest: bytes  # From the gateway, the same for all tasks that count as equal.
     among: UniqueAmong
     period_ms: int = 0  # For `UniqueAmong.RECENT`.
-    in_queue: bool = True  # Whether tasks in different queues never count as equal.
+    in_queue: bool = True  # If true, only tasks in the same queue can be equal.
 
 
 class Extras(NamedTuple):
@@ -159,7 +159,7 @@ class Idempotency(NamedTuple):
     """Identifies a repeated submission, even if it has another task id."""
 
     key: str
-    body: bytes  # A digest from the gateway, the same for all bodies that mean the same.
+    body: bytes  # A digest from the gateway. Equivalent bodies have the same digest.
 
 
 class NewTask(NamedTuple):

@@ -63,7 +63,7 @@ class TaskView(NamedTuple):
     cancel_requested: bool
     waiting_for: str | None  # Why a pending task is not leased yet: see `waiting.py`.
     waiting_detail: str | None
-    exceptions: tuple[RaisedException, ...] = ()  # Of the newest failed attempts.
+    exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
     code_version: str | None = None  # The version of the code that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
     key: str | None = None
@@ -212,7 +212,8 @@ class FailureGroup(NamedTuple):
 
     type: str
     pattern: str  # See `error_patterns.py`.
-    error: str  # The first line of the errors if it is short and the same in all, else the pattern.
+    # The first line of the errors, if it is short and all tasks share it. Otherwise the pattern.
+    error: str
     failures: int
     first_ms: int  # When the first of these tasks failed.
     last_ms: int

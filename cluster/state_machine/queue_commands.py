@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 
 class PauseChanged(NamedTuple):
-    """The queue is in the requested state; if `is_duplicate`, it already was before the command."""
+    """The queue is now paused or resumed. `is_duplicate` means that nothing had to change."""
 
     queue: str
     is_paused: bool

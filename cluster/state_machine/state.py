@@ -209,7 +209,7 @@ class State:
         self.unique_tasks = UniqueTasks()
 
     def space(self, namespace: str) -> Space:
-        """The namespace's data; for an unknown namespace an empty record that is not kept."""
+        """The namespace's data. An unknown namespace gets a temporary empty record."""
         return self.spaces.get(namespace) or Space()
 
     def open_space(self, namespace: str) -> Space:
@@ -232,14 +232,14 @@ class State:
         return None if space is None else space.tasks.get(task_id)
 
     def task_opened(self, task: Task) -> None:
-        """Tell the schedule and the unique tasks that this task was submitted or is retried."""
+        """Update the records of schedules and unique tasks after a submission or a retry."""
         if task.kind.schedule is not None:
             self.schedules.task_opened(task)
         if task.extras is not None and task.extras.unique is not None:
             self.unique_tasks.opened(task, task.extras.unique)
 
     def task_ended(self, task: Task) -> None:
-        """Tell the schedule and the unique tasks that this task has ended or was removed."""
+        """Update the records of schedules and unique tasks after a task ended or was removed."""
         if task.kind.schedule is not None:
             self.schedules.task_ended(task)
         if task.extras is not None and task.extras.unique is not None:

@@ -56,7 +56,7 @@ def _for_key(task: Task) -> Waiting | None:
 
 
 def _for_gate(state: State, kind: SharedKind) -> Waiting | None:
-    """What keeps the task from starting: a limit that it names, or one of its queue or tenant."""
+    """Return the limit that blocks the task: a named limit, or a limit of its queue or tenant."""
     now_ms = state.flow.now_ms
     closed = [
         (gate, share) for gate, share in state.flow.gates_of(kind) if not gate.admits(share, now_ms)

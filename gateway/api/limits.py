@@ -46,7 +46,7 @@ async def set_limit(call: Call) -> Reply:
 
 
 async def delete(call: Call) -> Reply:
-    """`DELETE /limits/{name}`: delete a limit; tasks that name it run without it."""
+    """`DELETE /limits/{name}`: delete a limit, so that it no longer applies to any task."""
     queries.nothing(call.query)
     name = name_of(call)
     await call.service.check_rules(FLOW_CONTROL_FROM, "limits")

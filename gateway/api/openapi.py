@@ -163,7 +163,7 @@ def _connect() -> dict[str, Any]:
 
 
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
-    """The roles, of which a caller needs one. Without tokens, nodes accept every request."""
+    """The security requirements: any one of the roles, or nothing on nodes without tokens."""
     needed = [{_TOKEN: [role.value]} for role in roles]
     return [{}, *needed] if roles else []
 

@@ -181,7 +181,7 @@ def _members(committed: Committed[Accepted]) -> dict[str, object]:
 
 
 async def task_after(call: Call, index: int, task_id: str, status: str) -> dict[str, object]:
-    """The task after the write, or only its id and status if this node cannot read it in time.
+    """Read the task after a write. If that takes too long, return only its id and status.
 
     The write has happened, so a failed read must not turn the response into an error.
     """

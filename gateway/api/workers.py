@@ -44,8 +44,7 @@ async def register(call: Call) -> Reply:
         lambda body: requests.register(body.value, defaults, node=node, rules=rules), empty={}
     )
     if options is not None and is_for_all_queues():
-        # These options apply to submissions to any queue, so a token for some queues must not set
-        # them.
+        # These options affect all queues, so only a token for all queues may set them.
         await call.service.type_options.state(options)
     committed = await call.service.propose(session)
     lease_ms = round(call.service.lease_seconds * 1000)

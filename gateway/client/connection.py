@@ -35,8 +35,8 @@ from quorate.gateway.wire.values import simplified
 
 OPEN_SECONDS = 3.0
 ALIVE_SECONDS = 10.0  # Time between two pings; a node must answer within half of that time.
-# The client also sends pongs without a ping, with this time between them. They show the node that
-# the client is alive, even while the node's own ping waits behind other data on a slow link.
+# The interval between unsolicited pongs. They tell the node that the client is alive, even if the
+# node's ping is stuck behind other data on a slow link.
 PONG_SECONDS = 15.0
 # Timeouts of large calls assume that the uplink has at least this speed.
 BYTES_PER_SECOND_MIN = 64 << 10

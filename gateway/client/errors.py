@@ -71,7 +71,7 @@ class ClusterFull(RequestRefused):
 
 
 class QueueFull(RequestRefused):
-    """As many tasks wait in the queue as its `max_length` allows. The client does not retry."""
+    """The queue has reached its `max_length`. The client does not retry."""
 
 
 class LimitUnknown(RequestRefused):

@@ -43,7 +43,7 @@ CALLING_MAX = 400  # Maximum number of other concurrent calls. Further calls wai
 CROWDED_WAIT_SECONDS = 1.0
 # Maximum duration of a long poll, and maximum time that a call waits until other calls end.
 WAIT_SECONDS_MAX = 60.0
-# The client pauses each time it has tried all URLs: from the fifth time on, for one second.
+# The pauses after each round through all URLs. The last value applies to all later rounds.
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 _FULL = 429
 _OVERLOADED = "overloaded"
@@ -200,7 +200,7 @@ class Caller:
         return self._loop is not None and self._loop.is_running() and self._process == os.getpid()
 
     async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
-        """Wait until another call may be sent, or until no call was answered for *seconds*.
+        """Wait until another call may be sent. Give up if no call is answered for *seconds*.
 
         Raises:
             ClusterFull, Overloaded: earlier calls got this error. This call was not sent.

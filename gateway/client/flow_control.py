@@ -66,7 +66,7 @@ class FlowControl(Calls):
         return await self.call("limit", {"name": name})
 
     async def delete_limit(self, name: str) -> None:
-        """Delete a limit. Tasks that name it run without it."""
+        """Delete a limit. Tasks that use this name are no longer limited by it."""
         await self.call("delete_limit", {"name": name})
 
 

@@ -136,7 +136,7 @@ class Handle(Generic[R]):
             left = until - loop.time()
 
     async def _look(self, wait: float, *, patience_seconds: float | None = None) -> Object:
-        """Return the task once it has ended, or as it is after *wait* seconds.
+        """Wait up to *wait* seconds for the task to end, and return the task in any case.
 
         A completed task never changes again, so the first read may use any node's local state. The
         other final states can be undone by a retry, so they are confirmed by a linearizable read.

@@ -31,7 +31,7 @@ class Portal:
         _portals.add(self)
 
     def _begin(self) -> None:
-        """Set the state of a portal without a thread, for a new portal or in a forked process."""
+        """Reset the portal to a state without a thread. This is also needed after a fork."""
         # Work scheduled under this lock runs before the loop stops, so no caller waits forever. The
         # lock is reentrant, because the garbage collector may close a client at any time, on any
         # thread.

@@ -9,7 +9,7 @@ While a client waits, its open connection shows that the worker is alive, so the
 heartbeats for the worker.
 
 Epochs come from log indexes, not from a clock. A poll begins with a linearizable read. The log
-index of this read is not lower than the index of any poll that a node has answered before. The new
+index of this read is at least as high as the index of every poll that was answered earlier. The new
 epoch is therefore higher than the epochs of all these polls.
 """
 
@@ -193,7 +193,7 @@ class Polls:
         return Committed(leases, answered.index, answered.term) if leases else None
 
     async def _unseen(self, worker_id: str, wanted: Wanted) -> Given | None:
-        """The worker's leases that *wanted* does not list; None if it lists all of them."""
+        """The worker's leases that are missing from *wanted*, or None if none are missing."""
         heartbeat = Heartbeat(worker_id, wanted.lease_tokens or (), self._replica.node_id)
         renewed = accepted(await self._replica.propose(heartbeat))
         answered = await self._replica.read(

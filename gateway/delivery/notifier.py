@@ -123,7 +123,7 @@ class Watching:
         self._counted_after = index
 
     def close(self) -> None:
-        """Ring every bell, and each one that is added later, because the node is stopping."""
+        """Ring all current and future bells, because the node is stopping."""
         self._is_closed = True
         self._ring_all()
 

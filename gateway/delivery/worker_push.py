@@ -179,7 +179,8 @@ def _parts(leases: list[Lease], progress: tuple[Progress, ...]) -> Iterator[list
 
 R = TypeVar("R")
 
-WITHDRAWAL_SECONDS = 1.0  # Time limit. After it, the offer ends with the worker's session.
+# If a withdrawal takes longer than this, the offer stays until the worker's session ends.
+WITHDRAWAL_SECONDS = 1.0
 
 _log = logging.getLogger(__name__)
 
@@ -196,7 +197,7 @@ class Session:
 
 
 class Sessions:
-    """The sessions of this node, one per worker, over the worker's newest connection."""
+    """The sessions of this node. Each worker has one, which uses its newest connection."""
 
     def __init__(self, replica: Replica, watching: Watching) -> None:
         self._replica = replica

@@ -25,8 +25,8 @@ _QUOTES_MAX = 2 * VALUES_MAX  # Each string has two quotes.
 def decode_bulk(content: bytes, media: str, member: str) -> object:
     """Decode untrusted *content*. NDJSON becomes an object that lists its tasks in *member*.
 
-    If there are more lines than a batch may have, only one line beyond the limit is decoded, which
-    is enough for the caller to refuse the batch.
+    If there are too many lines, decoding stops one line after the limit. That is enough for the
+    caller to refuse the batch.
 
     Raises:
         Undecodable: *content* is not valid in its format.
@@ -79,7 +79,7 @@ def _line(content: bytes, line: re.Match[bytes]) -> object:
 
 
 def _refuse_too_many_in_json(content: bytes) -> None:
-    """Refuse JSON with too many values, counted by the commas and brackets before them."""
+    """Refuse JSON with too many values. Their number is estimated from commas and brackets."""
     if _separators(content) <= VALUES_MAX:
         return
     plain = content.replace(rb"\\", b"").replace(rb"\"", b"")

@@ -157,7 +157,7 @@ def log_page(query: Mapping[str, object]) -> LogPage:
 
 
 def listing(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    """The filters and page of a task list, and how fresh it must be."""
+    """Read the filters, the page and the consistency for a list of tasks."""
     members = LISTING.read(task_filters.parameters(query))
     wanted = task_filters.filter_of(members)
     members.close()
@@ -166,7 +166,7 @@ def listing(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
 
 
 def failure_listing(query: Mapping[str, object]) -> tuple[ListFailures, int, Reading]:
-    """The filters of a list of failures, its length, and how fresh it must be."""
+    """Read the filters, the length and the consistency for a list of failures."""
     members = FAILURE_LISTING.read(task_filters.parameters(query))
     wanted = task_filters.filter_of(members)
     members.close()
@@ -175,35 +175,38 @@ def failure_listing(query: Mapping[str, object]) -> tuple[ListFailures, int, Rea
 
 
 def roster(query: Mapping[str, object]) -> tuple[ListWorkers, Reading]:
-    """A page of workers, by default with `LIST_LIMIT_MAX` items, and how fresh it must be."""
+    """Read the page and the consistency for a list of workers. The default size is the maximum."""
     members = _read(ROSTER, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListWorkers(limit=limit, cursor=members.get(WORKER_CURSOR, None)), _reading(members)
 
 
 def queue_listing(query: Mapping[str, object]) -> tuple[ListQueues, Reading]:
-    """A page of queues, by default with `LIST_LIMIT_MAX` items, and how fresh it must be."""
+    """Read the page and the consistency for a list of queues. The default size is the maximum."""
     members = _read(QUEUE_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListQueues(limit=limit, cursor=members.get(QUEUE_CURSOR, None)), _reading(members)
 
 
 def schedule_listing(query: Mapping[str, object]) -> tuple[ListSchedules, Reading]:
-    """A page of schedules, by default with `LIST_LIMIT_MAX` items, and how fresh it must be."""
+    """Read the page and the consistency for a list of schedules.
+
+    The default size is the maximum.
+    """
     members = _read(SCHEDULE_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListSchedules(limit, members.get(SCHEDULE_CURSOR, None)), _reading(members)
 
 
 def limit_listing(query: Mapping[str, object]) -> tuple[ListLimits, Reading]:
-    """A page of limits, by default with `LIST_LIMIT_MAX` items, and how fresh it must be."""
+    """Read the page and the consistency for a list of limits. The default size is the maximum."""
     members = _read(LIMIT_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListLimits(limit, members.get(LIMIT_CURSOR, None)), _reading(members)
 
 
 def dead_listing(query: Mapping[str, object]) -> tuple[ListDead, Reading]:
-    """The filters and page of a list of dead letters, and how fresh it must be."""
+    """Read the filters, the page and the consistency for a list of dead letters."""
     members = _read(DEAD_LISTING, query)
     dead = ListDead(
         queue=members.get(QUEUE, None),

@@ -142,7 +142,7 @@ def _exception(members: Members) -> bytes | None:
 
 
 def release(body: object, *, task_id: str) -> Release:
-    """The return of an unfinished task."""
+    """The command that returns an unfinished task to its queue."""
     members = worker_bodies.HAND_BACK.read(body)
     members.close()
     return Release(task_id, members[worker_bodies.LEASE_TOKEN])

@@ -143,8 +143,8 @@ def put(body: object, name: str, standard: SubmitDefaults, written_in: Format) -
     _check_timing(members)
     members.close()
     where = f"{TASK.name}."
-    # Clusters with rules before `SCHEDULES_FROM` refuse schedules, so the task may use all fields
-    # of that version.
+    # Schedules exist only from version `SCHEDULES_FROM` of the rules on. So the task may use all
+    # fields of that version.
     rules = SCHEDULES_FROM
     task = submissions.scheduled_task(members[TASK], standard, written_in, rules, where=where)
     timing = Timing(

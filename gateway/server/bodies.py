@@ -1,4 +1,4 @@
-"""Read request bodies. Limit the size and duration of each, and the memory for all together.
+"""Read request bodies, with limits on their size, their duration and their total memory.
 
 Messages on WebSockets count as bodies too; only the way to refuse them differs.
 """

@@ -133,7 +133,7 @@ class Recorder:
         self._clock_ms = clock_ms
         self._number = clock_ms() // STEP_MS
         self._told = self._counts()
-        # The durations of all disk syncs so far, copied at the start of each of the last steps.
+        # Copies of the histogram of disk syncs, one from the start of each recent step.
         self._syncs = deque([replica.sync_seconds.copy()], maxlen=RATE_STEPS)
         self._flows: deque[Counter[tuple[str | None, str]]] = deque(maxlen=RATE_STEPS)
         self._elections = 0

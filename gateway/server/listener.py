@@ -29,8 +29,8 @@ from quorate.gateway.wire.frames import PACKED_ARRIVING
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
-# How long the headers of a request may take, from the start of the connection or, for later
-# requests, from their first byte.
+# The time limit for the headers of a request. For the first request, it starts when the connection
+# opens. For later requests, it starts with their first byte.
 HEADERS_SECONDS = 10.0
 _DETAIL_CHARACTERS_MAX = 200
 _CONTINUE = "100-continue"

@@ -1,8 +1,7 @@
 """Tells load balancers whether this node is up to date and can take requests.
 
-After a restart, a node has to apply the entries committed meanwhile, and those that it had applied
-but not saved in a snapshot. To know how far to go, the node asks the leader for the commit index,
-as for a linearizable read.
+After a restart, a node has to apply all committed entries since its last snapshot. To know how far
+to go, the node asks the leader for the commit index, as for a linearizable read.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from quorate.cluster.replica import Replica
 from quorate.gateway.delivery.notifier import Watching
 
 CHECK_SECONDS = 2.0  # Pause between two checks.
-# A check may wait this long for a leader, and as long again until the node has caught up.
+# The time limit for each of a check's two steps: reaching a leader, and catching up.
 ANSWER_SECONDS = 30.0
 BEHIND_SECONDS = 10.0  # A node that lacks entries older than this is not ready.
 

@@ -51,7 +51,7 @@ class Export(SpanProcessor):
         _exports.add(self)
 
     def begin(self) -> None:
-        """Set the state without a thread, for a new object or in a forked process."""
+        """Reset this object to a state without a thread. This is also needed after a fork."""
         self._lock = threading.Lock()  # Held while the thread is started.
         self._sending = threading.Lock()  # Held while a batch is sent.
         self._has_thread = False

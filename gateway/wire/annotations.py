@@ -102,7 +102,7 @@ class Annotation:
 
 
 def _is_of_json(hint: Any) -> bool:
-    """Whether JSON has all types in *hint*, such as `list[str | None]`."""
+    """Whether *hint* uses only JSON's types, as `list[str | None]` does."""
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType, list):
         return all(map(_is_of_json, arguments))
@@ -136,7 +136,10 @@ def annotations_of(name: str, function: Callable[..., Any]) -> dict[str, Annotat
 
 
 def _evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
-    """Evaluate one annotation alone: the others may have names that only type checkers import."""
+    """Evaluate one annotation by itself.
+
+    Other annotations may use names that are imported only for type checking.
+    """
     holder = SimpleNamespace(__annotations__={"it": annotation})
     try:
         return get_type_hints(holder, globalns=function.__globals__, include_extras=True)["it"]

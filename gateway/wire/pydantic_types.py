@@ -35,8 +35,8 @@ def converter(hint: Any) -> Callable[[object], Any]:
     Raises:
         Exception: pydantic does not support the type.
     """
-    # Pydantic refuses the argument `config` for a class that can have a config of its own, such as
-    # a dataclass, but accepts it for a tuple.
+    # Wrap the type in a tuple. Pydantic accepts the argument `config` for a tuple, but not for a
+    # class that can have its own config, such as a dataclass.
     hints: Any = tuple[_supported(hint)]  # type: ignore[misc]
     adapter: TypeAdapter[Any] = TypeAdapter(hints, config=_CONFIG)
 

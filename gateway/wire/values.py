@@ -56,8 +56,8 @@ def _simpler(value: Any) -> Any:
     is_model = hasattr(type(value), "__pydantic_serializer__")
     if is_dataclass(value) and not is_model and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in fields(value)}
-    # Refuse iterators, which may block and can be read only once, and secrets, which pydantic would
-    # replace by asterisks.
+    # Refuse iterators, because they may block and can be read only once. Refuse secrets, because
+    # pydantic would replace them by asterisks.
     if not isinstance(value, Iterator) and not hasattr(value, "get_secret_value"):
         from quorate.gateway.wire.pydantic_types import dump_model, dump_simple  # noqa: PLC0415
 

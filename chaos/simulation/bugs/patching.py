@@ -22,7 +22,8 @@ class Planted(NamedTuple):
     name: str
     removes: str  # The rule that the bug removes; D numbers refer to docs/raft.md.
     patch: Patch
-    profile: str | None  # A workload profile that soon shows the bug; None if ordinary seeds do.
+    # A workload profile that exposes the bug quickly, or None if ordinary seeds are enough.
+    profile: str | None
 
 
 PLANTED: dict[str, Planted] = {}
@@ -67,5 +68,5 @@ def replace_command(stack: ExitStack, kind: type[Any], make: Callable[[Any], Any
 
 
 def constant(value: Any) -> Callable[[Any], Any]:
-    """Return a *make* for `replace`. The replaced function then always returns *value*."""
+    """Return an argument for `replace` that makes the replaced function always return *value*."""
     return lambda _original: lambda *_args, **_named: value

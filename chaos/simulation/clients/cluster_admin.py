@@ -81,7 +81,7 @@ class Operator(Caller):
         self._jobs.append(partial(self._replace, node))
 
     def change_leader(self, node: SimulatedNode | None) -> None:
-        """Ask once for another leader: *node*, or if None, the member with the longest log."""
+        """Request one leadership transfer to *node*, by default to the most up-to-date member."""
         name = None if node is None else node.name
         self.process.create_task(
             self._order("lead", name or "", lambda replica: replica.change_leader(name))

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 SETTLED_SECONDS = 3.0  # The pause between two of these faults.
-LATE_SECONDS = 1.0  # When all nodes restart, the node *away* has been stopped for this long.
+LATE_SECONDS = 1.0  # The node *away* is stopped this long before all nodes restart.
 COPY_SECONDS = 5.0  # A copy that runs beside the original must stop within this time.
 
 
@@ -39,12 +39,12 @@ def put_back_copy_and_restart(
     seconds: Argument,
     lateness: Argument,
 ) -> None:
-    """Like `put_back_copy`, but all nodes restart, and *restored* also restarts after being copied.
+    """Like `put_back_copy`, but restart all nodes when the copy is put back.
 
-    A killed node forgets how long the other nodes' logs were, but not how often these nodes
-    started. *away* is stopped shortly before the other nodes, so that possibly no node remembers
-    which entries were committed without *away*. The nodes other than *away* and *restored* start
-    *lateness* seconds after these two.
+    The node *restored* also restarts once after its disk was copied. This matters because a killed
+    node forgets how long the other nodes' logs were, but remembers how often those nodes started.
+    The node *away* stops shortly before the rest, so the rest may forget which entries it missed.
+    *away* and *restored* start first, and the other nodes start *lateness* seconds later.
     """
     names = str(away), str(restored)
     _put_back(cluster, names, float(age), float(seconds), is_total=True, lateness=float(lateness))

@@ -53,7 +53,7 @@ def power_cut_many(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def kill_then_power_cut(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Restart processes, which then rely on unsynced data, and cut the power of their hosts."""
+    """Restart processes so that they read unsynced data, then cut the power of their hosts."""
     for name in roll.sample(names, roll.randint(1, len(names))):
         yield Fault(at, "kill", (name,))
     restarted = at + a_while(roll, 1.0)
@@ -103,7 +103,7 @@ def bridge(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def ring(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Each node reaches a majority, but no two reach the same one."""
+    """Cut links so that each node reaches a different majority."""
     if len(names) > 1:
         yield Fault(at, "ring")
     yield Fault(at + a_while(roll, 8.0), "heal", ("ring",))

@@ -217,7 +217,7 @@ def wipe(cluster: Cluster, name: Argument) -> None:
 
 
 def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
-    """Set one node's wall clock wrong; if another clock is wrong, only correct that clock."""
+    """Shift one node's wall clock. If another node's clock is wrong, correct that one instead."""
     node = cluster.named(str(name))
     wrong = [other for other in cluster.nodes if other.host.skew_ms and other is not node]
     for other in wrong:

@@ -51,7 +51,7 @@ def late_vote(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def begin_anew(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """A leader restarts so quickly that one follower, cut off from the others, does not notice.
+    """A leader restarts so quickly that an isolated follower does not notice.
 
     The follower has proposals that it has not yet seen applied, and sends them again to the
     leader's new process.
@@ -100,7 +100,7 @@ def usurp(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Figure 8 of the Raft paper: a majority has an entry of an earlier term, which can be lost.
+    """Figure 8 of the Raft paper: an entry of an old term can be lost even on a majority.
 
     Two leaders die, each with an entry that no other node has. The first leader returns, leads
     again, and sends its entry to its only follower. Both die before they have an entry of the new
@@ -113,8 +113,8 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at, "change_leader", (first,))
     at += roll.uniform(0.3, 0.6)
     back = roll.uniform(0.4, 0.6)
-    # A leader sends an entry before its own disk has it. It is isolated before it dies, so that no
-    # other node gets the entry. The other nodes notice its death after the heal.
+    # A leader sends an entry before its own disk has it. So the leader is isolated before it dies,
+    # so that no other node gets the entry. The other nodes notice its death after the heal.
     yield Fault(at, "isolate", (first,))
     yield Fault(at + 0.03, "crash", (first, "driver.after_durable", 1, back, "kill"))
     at += 0.25
@@ -122,14 +122,14 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     for other in others:
         yield Fault(at + 0.01, "reset", (first, other))
     yield Fault(at + 0.02, "crash", (second, "driver.after_durable", 2, 3.0, "kill"))
-    # The first generation that the follower writes has its vote, the second has the entry, and the
-    # third would have the new term.
+    # The follower's first disk write has its vote, and the second has the entry. The third would
+    # have the new term.
     yield Fault(at + 0.15, "crash", (follower, "driver.before_generation", 3, 1.0, "kill"))
     yield Fault(at + 0.15, "crash", (first, "engine.after_apply", 1, 4.0, "kill"))
 
 
 def fall_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """A leader with a newer snapshot than its follower dies, while the third node is isolated.
+    """A leader dies while its snapshot is newer than its follower's. The third node is isolated.
 
     The leader restarts first, because a restarted node takes its next snapshot sooner. The follower
     dies before the leader, so it lacks the leader's last entries. After its restart, the
@@ -236,7 +236,10 @@ def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 # *names* is not needed, because this fault affects all nodes.
 def mislead_all(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001
-    """All wall clocks are wrong by an hour for a while: not enough to remove finished tasks."""
+    """All wall clocks are wrong by an hour for a while.
+
+    That is too little to remove ended tasks.
+    """
     yield Fault(at, "skew_all", (roll.choice((-3.6e6, 3.6e6)),))
     yield Fault(at + roll.uniform(1.0, 3.0), "skew_all", (0.0,))
 

@@ -27,11 +27,12 @@ Dice = random.Random
 
 
 def dice(seed: int, purpose: str) -> Dice:
-    """A random generator for *purpose*, the same for the same seed in every process."""
+    """A random generator for *purpose*. A seed gives the same numbers in every process."""
     return random.Random(f"{seed}/{purpose}")  # A string is hashed by SHA-512, not by hash().
 
 
-READ_SECONDS = 1e-5  # Each reading advances the clock, for loops that wait until it changes.
+# Each reading advances the clock. Otherwise a loop that waits for the clock would never end.
+READ_SECONDS = 1e-5
 
 
 class Died(BaseException):

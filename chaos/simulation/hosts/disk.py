@@ -1,4 +1,4 @@
-"""A simulated disk: which data is synced, which only written, and what a crash leaves of it.
+"""A simulated disk, which tracks unsynced data and may lose it in a crash.
 
 Each file has a durable part, followed by data that is only in the page cache. A killed process
 loses nothing that it had written. A power cut keeps a random part of the unsynced data: nothing,

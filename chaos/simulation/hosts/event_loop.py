@@ -5,7 +5,7 @@ as with SIGKILL. If the process is killed while its own code runs, the exception
 code. By then, the sockets and the disk of the process accept no more data.
 
 Work for an executor runs at one point of virtual time, after a delay. If the process is killed
-before, the work is never done.
+during this delay, the work is never done.
 """
 
 from __future__ import annotations

@@ -15,7 +15,8 @@ from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.network import Listener, Network
 
-SOCKET_BYTES = 1024 * 1024  # Buffers of both kernels. When they are full, the writer waits.
+# The size of the sender's and the receiver's kernel buffers. When they are full, the writer waits.
+SOCKET_BYTES = 1024 * 1024
 SPLIT_SECONDS = 0.0005  # The delay between the two pieces of a split write.
 
 

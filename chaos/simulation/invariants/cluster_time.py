@@ -1,4 +1,4 @@
-"""Checks the date and the delays of the replicated state, also if a minority of clocks is wrong.
+"""Checks that dates and delays are correct, even if a minority of the clocks is wrong.
 
 The state's date never runs ahead of the real date, and delays are never cut short. At the end of
 the run the date is correct, even if there was no leader for some time. While the clocks of a

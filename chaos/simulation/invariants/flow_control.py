@@ -1,4 +1,4 @@
-"""Checks limits, keys and unique tasks by the events of the log, with plain lists and full scans.
+"""Checks limits, keys and unique tasks against the log's events, using simple lists and scans.
 
 It knows the options of each task, and the limits and queue settings that operators made. It does
 not use the gates and sub-queues with which the state machine decides.
@@ -47,7 +47,8 @@ class _Submitted(NamedTuple):
 class _Share(NamedTuple):
     """How many units of a limit a task uses, and how many the limit allows."""
 
-    # `queue`, `tenant` or `limit`, its name, and the tenant if each tenant is limited separately.
+    # Identifies the limit by its kind (`queue`, `tenant` or `limit`) and its name. If each tenant
+    # is limited separately, the tenant is included too.
     limit: tuple[str | None, ...]
     units: int
     concurrency: int | None
@@ -60,7 +61,7 @@ class FlowPromises:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
         self._tasks: dict[str, _Submitted] = {}
-        # The due tasks of each queue and key that have not ended, in order.
+        # For each queue and key, the tasks that are due and unfinished, in order.
         self._lines: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._running: dict[str, _Submitted] = {}
         # Unfinished unique tasks that are equal, by queue and digest.
@@ -138,7 +139,7 @@ class FlowPromises:
             del self._tasks[task.id]
 
     def _check_unique(self, new: _Submitted) -> Iterator[Finding]:
-        """When this task was submitted, there was no task that counts as equal."""
+        """Check that no equal task existed when this task was submitted."""
         unique = new.unique
         if unique is None:
             return
@@ -188,7 +189,7 @@ class FlowPromises:
         return sum(share.units for share in taken if share.limit == limit)
 
     def _is_in_time(self, limit: tuple[str | None, ...], rate: Rate, now_ms: int) -> bool:
-        """Whether the rate and its burst, counted since any earlier start, allow a start now."""
+        """Whether a start now keeps to the rate in every period that begins at an earlier start."""
         starts = self._starts[limit]
         return all(
             (len(starts) - at - rate.burst) * rate.period_ms < (now_ms - began_ms) * rate.count + 1

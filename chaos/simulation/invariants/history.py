@@ -153,7 +153,7 @@ def _apply(machine: StateMachine, index: int, applied: Applied) -> Done:
 def _writes(
     ledger: Mapping[int, Applied], attempts: Sequence[Attempt], replayed: Replayed
 ) -> Iterator[Finding]:
-    """Check that the log has each acknowledged write once, no failed write, and no write twice."""
+    """Check that the log contains every acknowledged write, no failed write, and no duplicate."""
     for attempt in attempts:
         if attempt.kind is not Kind.WRITE:
             continue

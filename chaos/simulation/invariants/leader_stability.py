@@ -1,8 +1,8 @@
 """Checks that a healthy leader is not deposed, and that a leader without a majority steps down.
 
-A leader is healthy if a majority has had time to hear it, and if no fault has disturbed its
-process, its disk, this majority or the connections to this majority for SETTLED_SECONDS. Nothing
-may depose a healthy leader, not even a node that returns in a later term.
+A leader is healthy under two conditions. A majority has had time to hear it. And for
+SETTLED_SECONDS, no fault has disturbed the leader, this majority, or the connections between them.
+Nothing may depose a healthy leader, not even a node that returns in a later term.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Calm:
         return max(0.0, self._world.now - max(changes))
 
     def _same_members_since(self, leader: SimulatedNode, members: Collection[str]) -> float:
-        """The time since which *leader* has needed a majority of exactly these members."""
+        """The time at which the set of members last changed for *leader*."""
         known = self._electorates.get(leader.name)
         if known is None or known[0] != tuple(members):
             known = self._electorates[leader.name] = (tuple(members), self._world.now)

@@ -28,8 +28,8 @@ Finding = tuple[str, str]  # The rule, and what violated it.
 
 IN_FORCE_FROM = 3  # The rules apply from this version of the state machine on.
 _LOST = "worker lost"
-# Errors of tasks that are blamed for lost workers begin like this. Before version 3 of the rules,
-# they begin with "its".
+# If a task is blamed for lost workers, its error begins with one of these texts. The second text
+# was used before version 3 of the rules.
 _BLAMED = ("the worker was lost", "its worker was lost")
 # Errors that no worker reported, so they do not show that the worker survived the task.
 _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
@@ -44,7 +44,8 @@ class Losses:
         # For each worker, its tasks and the cluster time at which it got each of them.
         self._held: dict[str, dict[str, int]] = defaultdict(dict)
         self._holder: dict[str, str] = {}  # Task -> worker.
-        self._suspects: dict[str, int] = {}  # Task -> lost workers that ran only this task.
+        # For each task, how many workers were lost while they ran only this task.
+        self._suspects: dict[str, int] = {}
         self._heard: dict[str, int] = {}  # Worker -> cluster time of its last heartbeat.
         self._slots: dict[str, int] = {}  # By worker.
         self._timers_run_ms = 0  # Timers have run up to this cluster time.

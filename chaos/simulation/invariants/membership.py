@@ -52,7 +52,7 @@ def names_in(configuration: Configuration) -> frozenset[str]:
 def judge_orders(
     changes: Counter[tuple[str, str]], orders: Iterable[Order]
 ) -> Iterator[tuple[str, str]]:
-    """A confirmed request took effect, a refused one did not, an unknown one may have."""
+    """Check that confirmed requests took effect and refused requests did not."""
     confirmed: Counter[tuple[str, str]] = Counter()
     possible: Counter[tuple[str, str]] = Counter()
     for order in orders:

@@ -201,7 +201,7 @@ class Promises:
         return any(bodies.setdefault(key, body) != body for key, body in keyed)
 
     def _forget_key(self, key: str) -> None:
-        """Forget a key after a day; if all clocks were wrong, that day may have been shorter."""
+        """Forget a key after a day by the state machine's clock, which may have been wrong."""
         if self._is_a_day_old(self._keys_since_ms.get(key)):
             del self._keys[key], self._keys_since_ms[key]
 
@@ -270,7 +270,7 @@ class Promises:
     # Bulk operations.
 
     def _finished(self, index: int) -> Iterator[Finding]:
-        """A finished operation has changed every selected task, unless something else did."""
+        """Check that a finished operation has left none of its selected tasks unchanged."""
         operations = self._machine.state.operations
         for id_, begun in list(self._begun.items()):
             known = operations.find(DEFAULT_NAMESPACE, id_)

@@ -46,8 +46,8 @@ class Outvoting:
     def moved(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
         """Check *name* after a tick.
 
-        *applied* is the newest entry that any node has applied, by index and term. Returns which
-        entry could now be lost, and through which node; None if there is none.
+        *applied* is the newest entry that any node has applied, by index and term. If a committed
+        entry could now be lost, return a description of the risk. Otherwise return None.
         """
         _, last_index, last_term = engine.log[-1]
         commit = engine.commit_index if engine.is_leader else 0
@@ -112,7 +112,7 @@ class Violation(NamedTuple):
 
 
 class Applied(NamedTuple):
-    """What was applied at one log index, by the first node that got there."""
+    """The entry at one log index, recorded when the first node applied it."""
 
     term: int
     command: bytes | None
@@ -342,7 +342,7 @@ class Judge:
             )
 
     def unsettled(self) -> str | None:
-        """What the cluster must still finish on its own after the last request; None if nothing."""
+        """Describe the work that is left after the last request. None means that all is done."""
         names = {node.name for node in self.nodes if self.members.include(node.name)}
         for node in self.nodes:
             if node.replica is None or node.name not in names:
@@ -371,7 +371,10 @@ def engine_of(node: SimulatedNode) -> Engine | None:
 
 
 def parting(engine: Engine, other: Engine) -> int | None:
-    """The first difference of two logs before their last entry of equal index and term, or None."""
+    """Return the first index at which two logs differ although they must match, or None.
+
+    Two logs must match up to the last index at which their entries have the same term.
+    """
     mine, theirs = engine.log, other.log
     first = max(mine[0][1], theirs[0][1])
     last = min(mine[-1][1], theirs[-1][1])

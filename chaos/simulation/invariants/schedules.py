@@ -1,4 +1,4 @@
-"""Checks schedules: each due time (moment) gives one task or is counted, and no task runs early.
+"""Checks that schedules handle each due time (moment) once, and that no task runs early.
 
 It follows each schedule through the events of the log, and computes the schedule's moments itself.
 From the state machine it reads only the clocks, and the moment of a task.

@@ -98,13 +98,15 @@ class Gate:
         """Set the limits. Call `update` afterwards."""
         self.concurrency = concurrency
         self.rate = rate
-        if rate is not None:  # Else keep the interval: `remember` of the next gate reads it.
-            # Rounded up, so that never too many tasks start.
+        # Without a rate, keep the old interval. A gate that replaces this one needs it in
+        # `remember`.
+        if rate is not None:
+            # Round up, so that the rate is never exceeded.
             self._interval = -(-rate.period_ms * _STEPS_PER_MS // rate.count)
             self._slack = self._interval * (rate.burst - 1)
 
     def remember(self, former: Gate, now_ms: int) -> None:
-        """Count the starts that the replaced gate still counts, but at the rate of this gate."""
+        """Take over the recent starts of the gate *former*, converted to this gate's rate."""
         now = now_ms * _STEPS_PER_MS
         if self.rate is not None and former.free_from > now:
             ahead = (former.free_from - now) * self._interval

@@ -34,7 +34,7 @@ def check(state: State) -> Iterator[str]:
 
 
 def _takes_part(task: Task) -> bool:
-    """Whether a task with a key has the key or waits for it."""
+    """Whether a task holds its key or waits for it."""
     is_held = task.status is FAILED and task.has_key and task.kind.holds_key
     return is_held or not (task.status.is_final or task.status is SCHEDULED)
 
@@ -112,7 +112,7 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
 
 
 def _tenants(state: State) -> Iterator[str]:
-    """Tenants take turns if a waiting task has a tenant. `heads` has all places of a tenant."""
+    """Tenants take turns if a waiting task has a tenant. `heads` lists where their tasks wait."""
     for namespace, space in state.spaces.items():
         for queue in space.queues:
             places: defaultdict[str | None, dict[Waiter, None]] = defaultdict(dict)

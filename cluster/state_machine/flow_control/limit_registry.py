@@ -57,11 +57,11 @@ class FlowControl:
     def __init__(self) -> None:
         self.by_key: dict[LimitKey, Limit] = {}
         self.listing: Ordered[Limit] = Ordered(_by_key)
-        # The sub-queues whose tasks name a limit, whether it is set or not.
+        # For each limit name, the sub-queues whose tasks use it. The limit need not exist.
         self.sub_queues: dict[LimitKey, dict[LimitedSubQueue, None]] = {}
         self.timers: Ordered[Gate] = Ordered(by_timer)
-        # Gates with free units, which suspects (`tasks/suspects.py`) may use first in this log
-        # entry. Afterwards the gates open for other tasks.
+        # Gates with free units that are offered to suspects first (`tasks/suspects.py`). Later in
+        # the same log entry, these gates open for other tasks.
         self.postponed: dict[Gate, None] = {}
         self.now_ms = 0  # The cluster time of the newest entry.
         self.version = 1  # Changes whenever a gate is removed or replaced.
@@ -114,7 +114,7 @@ class FlowControl:
             self.settle(gate)
 
     def shared_gates(self, namespace: str, limits: Limits) -> Gates:
-        """The gates of *limits*, without the limits that each tenant has separately."""
+        """The gates of those *limits* that all tenants share."""
         found = []
         for name, share in limits:
             limit = self.by_key.get((namespace, name))

@@ -27,7 +27,7 @@ class Tenant:
         self.set(served, since)
 
     def set(self, served: int, since: int) -> None:
-        """Set the counter, and how many tasks of the queue had started at the tenant's last turn.
+        """Set the tenant's counter. *since* is the queue's `starts` at the tenant's last turn.
 
         A new tenant counts as served at the moment when its first task arrives.
         """
@@ -44,7 +44,7 @@ class Tenants:
 
     def __init__(self, weights: Mapping[str, int]) -> None:
         self.weights = weights
-        self.clock = 0  # The highest counter of a tenant at the moment when it was served.
+        self.clock = 0  # The highest counter that any tenant had when it was served.
         self.starts = 0  # How many tasks have started.
         self.by_name: dict[str | None, Tenant] = {}
 
@@ -77,7 +77,9 @@ class Tenants:
             return
         self.starts += 1
         tenant.set(self.clock + self._step(name), self.starts)
-        if is_suspect or len(tenant.heads) > 1:  # A single place is refreshed as the task leaves.
+        # If the tenant's tasks wait in only one place, removing the task refreshes that place
+        # anyway.
+        if is_suspect or len(tenant.heads) > 1:
             for head in list(tenant.heads):
                 head.refresh()
 

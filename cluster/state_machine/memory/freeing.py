@@ -84,7 +84,7 @@ def _open(waiter: Waiter) -> None:
 
 
 def _drop(record: State | Space, names: tuple[str, ...]) -> Iterator[None]:
-    """Delete each attribute; those that refer to every task are emptied in steps first."""
+    """Delete each attribute. Collections of all tasks are first emptied in small steps."""
     for name in names:
         part = getattr(record, name)
         delattr(record, name)

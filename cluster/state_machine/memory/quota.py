@@ -50,7 +50,7 @@ def claim_bytes(state: State, need: int, *, what: str) -> Refused | None:
 
 
 def unended_bytes_max(memory_bytes_max: int) -> int:
-    """How much memory tasks may use before they end."""
+    """How much memory unfinished tasks may use."""
     return memory_bytes_max // _PARTS * _PARTS_UNENDED
 
 
@@ -60,7 +60,7 @@ def is_left(state: State, size: int) -> bool:
 
 
 def is_left_for_details(state: State, size: int) -> bool:
-    """Whether a task may grow by *size* bytes for data that it does not need, such as exceptions.
+    """Whether a task may grow by *size* bytes for optional data, such as exceptions.
 
     The limit is lower than for other data, so that many failing tasks do not use up the memory for
     submissions.
@@ -72,7 +72,10 @@ def is_left_for_details(state: State, size: int) -> bool:
 
 
 def next_evicted(state: State) -> Task | None:
-    """The task to evict if the limit is exceeded: the one that ended first, dead letters last."""
+    """The task to evict if the limit is exceeded.
+
+    Tasks are evicted in the order in which they ended, but dead letters come last.
+    """
     if state.bytes_used <= state.memory_bytes_max // _PARTS * _PARTS_KEPT:
         return None
     for first in (_first_rested, _first_dead):

@@ -39,7 +39,7 @@ FULL_PAUSE_MS = 5_000  # The time until the next try when the memory quota or th
 CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
     {CatchUp.NONE: 0, CatchUp.LATEST: 1, CatchUp.ALL: 100}
 )
-UNITS = 8  # Handling one moment counts as this many other due actions, because it takes longer.
+UNITS = 8  # Handling a moment is slow, so it counts as this many due actions.
 
 
 def plan(state: State, command: PlanSchedules) -> Noted:

@@ -52,7 +52,7 @@ class SchedulePage(NamedTuple):
 
 
 class ScheduleCounts(NamedTuple):
-    """The number of schedules, and the outcomes of all moments, also of deleted schedules."""
+    """The number of schedules, and totals of all moments. The totals include deleted schedules."""
 
     active: int
     paused: int

@@ -1,4 +1,4 @@
-"""The records of schedules, and the collections that follow from them. Makes no decisions.
+"""The records of schedules, and the collections derived from them. Makes no decisions.
 
 Moments are calendar dates in milliseconds. The state machine does not compute them, because time
 zone data differ between hosts. The leader puts the next moments into the log
@@ -90,7 +90,7 @@ class Schedule:
     namespace: str
     name: str
     definition: Definition
-    number: int  # Changes with the timing, so that moments of a former timing are recognized.
+    number: int  # A new timing gets a new number, so that outdated plans can be recognized.
     after_ms: int  # All moments up to this time are done.
     moments: tuple[int, ...] = ()  # The next moments, as far as the leader has computed them.
     is_last_known: bool = False  # Whether the schedule ends with the last of `moments`.
@@ -233,7 +233,7 @@ class Schedules:
         self.open_tasks.setdefault(key, {})[task.id] = None
 
     def task_ended(self, task: Task) -> None:
-        """Record that a task of a schedule has ended, which may start the moment that waits."""
+        """Record that a task of a schedule has ended. A queued moment may then become due."""
         key = _key_of(task)
         tasks = self.open_tasks[key]
         del tasks[task.id]

@@ -118,7 +118,7 @@ class Ready:
         return lane
 
     def _join(self, head: Head, kind: SharedKind) -> None:
-        """Let new tasks of a tenant wait for the tenant's turns and limits."""
+        """Make a tenant's new tasks subject to the tenant's turns and limits."""
         if head.home.tenants is not None:
             head.share = head.home.tenants.join(head.tenant, head)
         if kind.has_gates:

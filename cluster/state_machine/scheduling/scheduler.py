@@ -25,7 +25,7 @@ AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not le
 
 
 def match(state: State) -> None:
-    """Lease tasks in order, until no waiting task is served by a worker with free slots.
+    """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
     The task with the lowest turn goes first, to the least loaded worker that serves it. If a task
     has expired, it is ended instead, which takes one of the log entry's `units_left`. If these
@@ -89,7 +89,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
 
 
 def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | None:
-    """The least loaded worker that can take the next task, except those with numbers in *but*."""
+    """The least loaded worker that can take the next task. Worker numbers in *but* are skipped."""
     best: Worker | None = None
     for group in sub_queue.partition.groups:
         worker = group.available.first
@@ -103,7 +103,7 @@ def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | Non
 
 
 def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
-    """The least loaded worker of a group, except those with numbers in *but*."""
+    """The least loaded worker of a group. Worker numbers in *but* are skipped."""
     for worker in group.available:
         if worker.number not in but:
             return worker

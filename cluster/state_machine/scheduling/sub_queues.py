@@ -44,7 +44,8 @@ class Head(Waiter):
         self.tasks: Ordered[Task] = Ordered(by_turn)
         # The turn of the next task here; None if no task may be leased.
         self.turn: int | None = None
-        self.order = 0  # Sort key among its neighbours: the turn, unless tenants take turns.
+        # The sort key. It equals `turn` unless the queue alternates between tenants.
+        self.order = 0
 
     def next_turn(self) -> int | None:
         """The turn of the first task, or None if no task may be leased."""
@@ -126,7 +127,7 @@ class Lane(Head):
 
 
 class LimitedSubQueue(SubQueue):
-    """Pending tasks that also name the same limits, in a lane for each tenant."""
+    """A sub-queue whose tasks all use the same limits. It has one lane for each tenant."""
 
     __slots__ = ("heads", "lanes", "limits")
 

@@ -224,7 +224,10 @@ def wait_longer(state: State, worker: Worker) -> None:
 
 
 def doubt(state: State, worker: Worker, run: Run) -> None:
-    """Give a worker no tasks until it sends something, if it was silent since *run* was leased."""
+    """Mark a worker as silent if it has sent nothing since *run* was leased.
+
+    A silent worker gets no tasks until it sends something.
+    """
     if state.machine_version < WHOLE_LEASES_FROM:
         return
     assert run.leased_at_ms is not None, "a task that ran has the time of its lease"

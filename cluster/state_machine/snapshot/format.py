@@ -41,8 +41,8 @@ FIELDS: Mapping[type, tuple[str, ...]] = MappingProxyType(
         for record in (Task, Run, Worker, Operation, Schedule)
     }
 )
-# Fields with few distinct values. A section contains each value only once, and so does the state
-# that is built from it.
+# Fields with few distinct values. Each value is stored once per section, and once in the loaded
+# state.
 SHARED = (
     *("kind", "extras", "created", "status", "worker_id", "node"),
     *("progress_content_type", "result_content_type"),

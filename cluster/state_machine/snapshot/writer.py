@@ -137,14 +137,14 @@ def _schedule(schedule: Schedule, form: Form) -> tuple[Any, ...]:
 
 
 def _tasks_and_runs(tasks: Sequence[Task], form: Form) -> tuple[Any, ...]:
-    """The columns of the tasks, the indexes of those with a run, and the columns of these runs."""
+    """Return the task columns, the indexes of the tasks that have a run, and the run columns."""
     started = [at for at, task in enumerate(tasks) if task.run is not None]
     runs = [tasks[at].run for at in started]
     return tuple(_columns(tasks, form)), bytes(started), tuple(_columns(runs, form)) if runs else ()
 
 
 def _columns(records: Sequence[Any], form: Form) -> Iterator[tuple[Any, ...]]:
-    """The columns of the records. If all values of a column are equal, it has only one."""
+    """The columns of the records. If all values of a column are equal, only one is stored."""
     names = form.fields[type(records[0])]
     rows = map(attrgetter(*names), records)
     for name, values in zip(names, zip(*rows, strict=True), strict=True):

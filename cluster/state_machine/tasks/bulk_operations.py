@@ -143,7 +143,7 @@ def _advance(state: State, operation: Operation) -> None:
         operation.cursor = cursor
         if task is not None:
             operation.done += 1
-            # Tasks that were running at the start, and so were not counted, may be waiting now.
+            # `total` did not count tasks that were running at the start. They may be waiting now.
             operation.total = max(operation.total, operation.done)
             # This changes the records that `looks` iterates over, so stop here.
             scan.act(state, task)

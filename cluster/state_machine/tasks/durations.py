@@ -69,7 +69,7 @@ class TypeDurations:
 
     def __init__(self) -> None:
         self.waited = Durations()
-        self.ran = Durations()  # Of attempts that completed or failed.
+        self.ran = Durations()  # Run times of attempts that completed or failed.
         self.failed_ever = 0
 
 
@@ -82,7 +82,7 @@ class DurationsByType:
         self.by_type: dict[str, TypeDurations] = {}
 
     def of(self, type_: str) -> TypeDurations:
-        """The durations of this type, or of all types beyond `TYPES_MAX` together."""
+        """The durations of this type. All types beyond `TYPES_MAX` share one record."""
         found = self.by_type.get(type_)
         if found is not None:
             return found

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.tasks.operations import Operation, OperationK
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 CHANGES_A_STEP_MAX = 20
-EXAMINED_A_UNIT = 50  # This many tasks can be examined in the time that it takes to change one.
+EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many.
 
 
 class Action(NamedTuple):
@@ -35,8 +35,8 @@ class Action(NamedTuple):
 def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     """Take one step: examine some tasks and change those that match.
 
-    The step subtracts the units for its work from `units_left`, except for one unit, which the
-    caller subtracts.
+    The cost of the step is subtracted from `units_left`. The caller subtracts one unit, and this
+    function subtracts the rest.
     """
     action = ACTIONS[operation.kind]
     changes_max = min(CHANGES_A_STEP_MAX, state.units_left)

@@ -165,7 +165,7 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
 
 
 def _known(state: State, new: NewTask) -> tuple[str, Task | None, bool]:
-    """The known task's id, the task (None if it was removed), and True, which means "known"."""
+    """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
     task_id = new.id
     namespace = new.kind.namespace
     unique = None if new.extras is None else new.extras.unique
@@ -202,7 +202,7 @@ def _keys_full() -> Refused:
 
 
 def _is_same(new: NewTask, known: Task | NewTask) -> bool:
-    """Whether *new* equals the task known by its id, in the state or earlier in the command."""
+    """Whether *new* equals the earlier task with its id, in the state or in the same command."""
     if isinstance(known, Task):
         return _body_of(known) == _body(new, created_at_ms=known.created.wall_ms)
     return _body(known) == _body(new)

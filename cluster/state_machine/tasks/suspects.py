@@ -2,7 +2,7 @@
 
 Each suspect runs alone until a worker has finished or returned it.
 
-Any task of a lost worker may have caused the loss. So the loss is charged to a task only if the
+Any task of a lost worker may have caused the loss. So a task is blamed for the loss only if the
 worker had no other task. Each task is next leased to a worker that runs nothing else at the same
 time. If all workers are busy, one is *reserved*: it gets no more tasks until its current ones have
 ended and it can run the suspect. Of the workers that serve a suspect, at most half may run suspects
@@ -34,7 +34,7 @@ PLACES_MAX = 100
 
 
 def charge(state: State, worker: Worker) -> None:
-    """Charge the loss of a worker to its task, if the worker held only one."""
+    """Blame a task for the loss of its worker, if the worker had no other task."""
     if len(worker.leases) != 1:
         return
     (task_id,) = worker.leases.values()
@@ -54,7 +54,7 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         run.killed = 0
     if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
         token = run.lease_token
-        # A charged task waits behind the others, which are less likely to crash a worker.
+        # A blamed task waits behind the others, which are less likely to crash a worker.
         turn = transitions.next_turn(state, task.kind.priority) if run.killed else None
         leases.give_back(state, task, why="worker lost", turn=turn)
         if task.status is PENDING:
@@ -173,7 +173,7 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
 
 
 def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
-    """End all reservations except in *awaiting*, the groups of workers that suspects wait for."""
+    """End the reservations that no suspect needs. Suspects wait for the groups in *awaiting*."""
     reserved = state.groups.reserved
     for number in sorted(reserved):
         group = state.groups.of_worker[number]

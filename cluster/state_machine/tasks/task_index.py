@@ -30,7 +30,7 @@ class Look(NamedTuple):
     """One step of a search."""
 
     cursor: int  # The number to continue from.
-    examined: int  # The cost: a search without a text examines this many tasks in the same time.
+    examined: int  # The cost of the step. Examining one task without a text search costs 1.
     task: Task | None  # A task that matches.
 
 

@@ -16,12 +16,13 @@ import msgpack
 from quorate.cluster.state_machine.model import Task
 
 WORK_MIN = 10
-# This many bytes can be searched in the time that it takes to examine one more task.
+# Searching this many bytes takes about as long as examining one task.
 BYTES_A_LOOK = 200
 JSON = "application/json"
 MSGPACK = "application/msgpack"
 _PART_OF_A_NUMBER = re.compile(r"[-+.eE]*\d[-+.eE\d]*", re.ASCII)
-# Each escape of JSON becomes one byte that JSON never contains, so that `\n` is not found as an n.
+# Each JSON escape is replaced by one byte that JSON never contains. Otherwise a search for `n`
+# would match `\n`.
 _ESCAPES = (
     *((rb"\\", b"\x01"), (rb"\"", b"\x02")),
     *((rb"\n", b"\n"), (rb"\r", b"\r"), (rb"\t", b"\t"), (rb"\b", b"\b"), (rb"\f", b"\f")),
@@ -51,7 +52,7 @@ def has_text(task: Task, text: str) -> bool:
 
 
 def work_of(task: Task) -> int:
-    """The cost of `has_text`: other filters examine this many tasks in the same time."""
+    """The cost of `has_text` for this task. Examining a task with other filters costs 1."""
     size = len(task.payload)
     run = task.run
     if run is not None:
@@ -99,4 +100,4 @@ def _without_escapes(payload: bytes) -> bytes:
 
 
 def _nothing(_value: object) -> None:
-    """Stands for bytes in msgpack data, which are not searched."""
+    """Replace a binary value by None, because binary values are not searched."""

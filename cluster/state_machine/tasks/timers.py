@@ -32,7 +32,7 @@ def run_timers(state: State) -> int:
     """Take the due actions, as many as the entry allows, and return their number."""
     before = state.units_left
     _apply(state, _RULES_BEFORE, before)
-    # Operations get half of the remaining units now, and later those that no other rule has used.
+    # Operations get half of the remaining units now. After the other rules, they get what is left.
     if state.operations.open:
         _apply(state, (bulk_operations.advance,), (state.units_left + 1) // 2)
     _apply(state, _RULES_AFTER, state.units_left)
@@ -137,7 +137,7 @@ def _time_out(state: State) -> bool:
     if state.machine_version >= workers.FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
     outcomes.fail_attempt(state, task, "timeout", may_retry=True, worker_id=worker.id)
-    # The worker may have crashed: only a message from it clears the task of suspicion.
+    # The worker may have crashed, so a timeout does not clear the task of suspicion.
     run.is_suspect = is_suspect
     return True
 

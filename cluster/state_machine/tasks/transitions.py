@@ -216,7 +216,7 @@ def finish(
 
 
 def set_error(state: State, run: Run, error: str | None) -> None:
-    """Set the error of the newest run, or only its beginning if the memory limit is reached."""
+    """Set the error of the newest run. If the memory limit is reached, the error is shortened."""
     if error is not None and not quota.is_left(state, sizes.text_bytes(error)):
         error = error[:ERROR_TOLD_MAX]
     state.bytes_used += sizes.text_bytes(error) - sizes.text_bytes(run.error)

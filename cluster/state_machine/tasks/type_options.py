@@ -52,7 +52,7 @@ class OptionsByType:
         return True
 
     def apply(self, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
-        """The tasks, with their type's options in place of values that were not submitted."""
+        """Return the tasks, with omitted options filled in from the options of their types."""
         kinds = [self._applied(new.kind) for new in tasks]
         return tuple(
             [
@@ -72,7 +72,7 @@ class OptionsByType:
 
 
 def _with_options(kind: Kind, options: TypeOptions) -> Kind:
-    """The kind, with *options* in place of values that the submitter did not set.
+    """Return the kind, with omitted options filled in from *options*.
 
     If nothing changes, it is the same object.
     """
