@@ -209,6 +209,8 @@ async def test_entries_leave_before_the_leader_has_them_but_no_word_of_their_com
     members = await group(3)
     leader = await members.leader()
     followers = members.followers(leader)
+    for follower in members.followers(leader):
+        leader.engine.note_clients(follower.node_id)  # So it gets each entry at once.
     synced = hold_up_the_disk(leader)
 
     index, _ = leader.append(b"sent ahead")
