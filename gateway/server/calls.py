@@ -110,7 +110,7 @@ Handler = Callable[[Call], Awaitable[Reply]]
 def answer(handler: Handler, call: Call) -> Awaitable[Reply]:
     """Run the handler, within the time that the client prefers to wait."""
     preferences = call.headers.get("prefer", "")
-    seconds = preferred_wait(preferences) if "wait" in preferences else None
+    seconds = preferred_wait(preferences) if "wait" in preferences.lower() else None
     return handler(call) if seconds is None else _answer_within(seconds, handler, call)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from contextvars import ContextVar
 
 import aiohttp
 import pytest
@@ -159,6 +160,19 @@ async def test_a_read_that_is_linearizable_waits_for_its_index_all_the_same(
 
     assert (ahead.status, problem["code"]) == (503, "not_caught_up")
     assert f"not up to {index + 1_000_000}" in problem["detail"]
+
+
+async def test_the_name_of_the_wait_preference_may_have_capitals(
+    http: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patient = ContextVar("seconds_allowed", default=3_600.0)
+    monkeypatch.setattr("quorate.gateway.server.service._seconds_allowed", patient)
+
+    async with (
+        asyncio.timeout(20),
+        http.get("/tasks?min_index=1000000", headers={"Prefer": "Wait=0.05"}) as ahead,
+    ):
+        assert ahead.status == 503
 
 
 async def test_without_a_quorum_writes_and_reads_say_so_and_own_pages_answer(
