@@ -12,6 +12,7 @@ import logging
 import threading
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import replace
+from functools import partial
 from types import CoroutineType
 from typing import Any, Protocol
 
@@ -143,11 +144,10 @@ class Run:
         handler, context = self._handler, self.context
         if handler.in_process:
             return self._loop.create_task(self._processes.run(handler, context, arguments))
+        call = partial(handler.function, context, **arguments)
         if handler.is_async:
-            return self._loop.create_task(_contain(handler.function(context, **arguments)))
-        return _in_thread(
-            lambda: handler.function(context, **arguments), name=f"{handler.name} {context.task_id}"
-        )
+            return self._loop.create_task(_contain(call))
+        return _in_thread(call, name=f"{handler.name} {context.task_id}")
 
     def _follow(self, work: asyncio.Future[Any]) -> None:
         self._work = work
@@ -172,7 +172,7 @@ class Run:
             work.close()
             self._listener.on_outcome(self.context.lease_token, STOPPED)
         else:
-            self._follow(self._loop.create_task(_contain(work)))
+            self._follow(self._loop.create_task(_contain(lambda: work)))
 
     def _completed(self, result: Any) -> Outcome:
         try:
@@ -253,9 +253,10 @@ class _Reporter:
 _PROGRESS_LOCK = threading.Lock()  # All runs share it, because each holds it only briefly.
 
 
-async def _contain(work: Any) -> Any:
+async def _contain(call: Callable[[], Any]) -> Any:
     try:
-        return await work
+        # The coroutine is created here, so a run that is stopped earlier leaves none unawaited.
+        return await call()
     except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
         raise exited(error) from error
 

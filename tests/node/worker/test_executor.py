@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import logging
 import math
@@ -401,3 +402,16 @@ async def test_an_error_with_half_a_character_is_told_with_its_number(
     # pytest-xdist cannot send this log line between its processes.
     caplog.set_level(logging.CRITICAL)
     assert await run_of(broken, "\ud800").outcome() == Failed("ValueError: \\ud800")
+
+
+async def test_a_run_that_is_stopped_at_once_causes_no_warning(
+    recwarn: pytest.WarningsRecorder,
+) -> None:
+    begun = run_of(double_async, 1)
+    begun.run.start()
+    begun.run.stop()
+
+    assert await begun.ended() == STOPPED
+    del begun
+    gc.collect()
+    assert not [each for each in recwarn if "never awaited" in str(each.message)]
