@@ -49,10 +49,11 @@ STATE_MACHINE = (
         "tasks.type_options",
     ),
 )
-# Do not add modules with async iterators: compiled by this mypyc, they crash the process.
+# Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
+# its coroutine functions give wrong answers to the garbage collector.
 CLUSTER = (
     *("codec", "crash_points"),
-    *("raft.driver", "raft.log", "raft.progress", "transport.wire"),
+    *("raft.log", "raft.progress", "transport.wire"),
     *("replication.admission", "replication.leader", "replication.proposals"),
 )
 MODULES = (
