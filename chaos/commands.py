@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sys
+from functools import partial
 from pathlib import Path
 
 import click
@@ -113,12 +114,7 @@ def run_experiment(
         slow = "" if target == LOCAL else " If the image must be built, this takes minutes."
         click.echo(f"Starting the cluster.{slow}\n")
 
-    def narrate(told: Told) -> None:
-        if told.is_detail and not as_json:
-            return  # The report has these lines.
-        line = json.dumps(told._asdict()) if as_json else f"{told.at:+8.2f} s  {told.text}"
-        click.echo(line)
-
+    narrate = partial(_narrate, as_json=as_json)
     try:
         outcome = run_to_the_end(
             run(
@@ -142,6 +138,13 @@ def run_experiment(
             click.echo(f"\n{record.onward}: {record.onward_command}")
         click.echo(f"\nReport: {file}")
     return int(outcome.status)
+
+
+def _narrate(told: Told, *, as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps(told._asdict()))
+    elif not told.is_detail:  # Details are in the report.
+        click.echo(f"{told.at:+8.2f} s  {told.text}")
 
 
 def refuse(error: QuorateError | TimeoutError) -> int:

@@ -350,7 +350,8 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
 def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> tuple[Any, ...]:
     """Return *values* without those at the end that equal their defaults.
 
-    The first *first* values are always kept. *later* contains the defaults of all other values.
+    Values before the index *first* are always kept. *later* contains the defaults of all other
+    values.
     """
     count = len(values)
     while count > first and values[count - 1] == later[count - 1 - first]:
@@ -358,7 +359,8 @@ def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> t
     return values[:count]
 
 
-_pack: Final = msgspec.msgpack.encode  # Gives the same bytes as `msgpack`, three times as fast.
+# This gives the same bytes as `msgpack`, and is three times as fast.
+_pack: Final = msgspec.msgpack.encode
 _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 _TASK_FIELDS: Final = len(NewTask._fields)
 _FILTER_FIELDS = TaskFilter._fields.index("error")  # All versions have this many fields.

@@ -17,14 +17,16 @@ from importlib.util import find_spec, spec_from_file_location
 from pathlib import Path
 
 GROUP = "quorate_compiled"
-LIBRARY = f"{GROUP}__mypyc"  # Contains the code of all modules, for fast calls between them.
-PACKAGE = "quorate_compiled"  # The installed folder with the extension module of each source.
-SOURCES = "SOURCES"  # The file in that folder with the result of `fingerprint`.
+# One library contains all compiled modules, so that calls between them are fast.
+LIBRARY = f"{GROUP}__mypyc"
+# The installed folder that has an extension module for each compiled source file.
+PACKAGE = "quorate_compiled"
+SOURCES = "SOURCES"  # The file in `PACKAGE` that stores the result of `fingerprint`.
 INTERPRETED = "QUORATE_INTERPRETED"  # If set, the compiled form is neither built nor used.
 
 
 def fingerprint(root: Path, sources: Iterable[str]) -> str:
-    """A line with the hash of the *sources* in the folder *root*, then a line with each name."""
+    """Return one hash of all *sources* in the folder *root*, then their names, one per line."""
     names = sorted(sources)
     digest = blake2b(digest_size=16)
     for name in names:
@@ -62,7 +64,7 @@ class Finder:
         return not self._is_forgone and self._is_current
 
     def forgo(self) -> None:
-        """Import the sources, which can be patched at run time.
+        """Use the sources instead of the compiled modules, which cannot be patched at run time.
 
         This has no effect after a compiled module was imported.
         """

@@ -43,9 +43,9 @@ class Distribution:
         return sum(self._counts)
 
     def percentile(self, share: float) -> float | None:
-        """The lowest bound up to which at least this *share* of the durations lies.
+        """Return the lowest bucket bound that covers at least this *share* of the durations.
 
-        None if there are no durations. If the result would be infinite, the highest finite bound.
+        Returns None if there are no durations. The result never exceeds the highest finite bound.
         """
         if not self.count:
             return None

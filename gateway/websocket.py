@@ -286,9 +286,10 @@ class ServedConnection:
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
             self._reply_problem(number, problem)
         finally:
-            if self._in_flight.get(number) is task:  # The number of a cancelled call is free again.
+            # If this call was cancelled, a new call may already use its number.
+            if self._in_flight.get(number) is task:
                 del self._in_flight[number]
-            del task  # The traceback of a cancelled task would refer to the task itself.
+            del task  # Avoid a reference cycle between a cancelled task and its traceback.
             name = OTHER if operation is None else called.name
             service.measures.calls[name].add(service.now() - started)
 
@@ -312,7 +313,8 @@ class ServedConnection:
         transport = self._request.transport
         unsent = len(message) + (0 if transport is None else transport.get_write_buffer_size())
         if unsent < BUFFERED_BYTES_MIN and not self._request.protocol.writing_paused:
-            await self._socket.send_bytes(message)  # This does not wait, so it needs no timer.
+            # The buffer has room, so sending cannot block and needs no timeout.
+            await self._socket.send_bytes(message)
             return
         async with streams.unless_stalled(self._request, STALL_SECONDS):
             await self._socket.send_bytes(message)

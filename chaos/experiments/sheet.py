@@ -9,8 +9,8 @@ from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.setting import USUAL, Setting
 
-# "witness" needs the nodes' logs, which a run on real processes does not read; "idempotent" needs
-# repeated requests, which only some experiments send.
+# Two promises are left out. "witness" needs the nodes' logs, which a run on real processes does not
+# read. "idempotent" needs repeated requests, which only some experiments send.
 PROMISES = tuple(
     checker.name for checker in CHECKERS if checker.name not in ("witness", "idempotent")
 )

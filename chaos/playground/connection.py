@@ -26,7 +26,7 @@ Answer = dict[str, Any]  # Either `said` and `rows`, or `error`.
 
 @contextmanager
 def only_lab() -> Iterator[None]:
-    """Be the only lab of this user while the context is open.
+    """Hold a lock while the context is open, so that this user cannot start a second lab.
 
     Raises:
         ConfigurationError: a lab is already running, or the state directory cannot be used.

@@ -18,7 +18,7 @@ from quorate.node.local.cluster import READY_TIMEOUT_SECONDS, wait_until
 
 DOWN = "down"
 Rows = list[dict[str, str]]
-# The event with which a process reports that it is ready; the key says whether it is a node.
+# The events with which a node (True) and a worker (False) report that they are ready.
 _ANNOUNCED = {True: "listening", False: "session"}
 
 

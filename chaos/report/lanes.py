@@ -20,11 +20,11 @@ from quorate.chaos.report.markup import Html, join, tag
 SILENT_SECONDS = 1.0  # If a node reported nothing for longer, it is shown as absent.
 OVERLAP_SECONDS = 0.3  # The last report of a killed node may be this much newer than the kill.
 GAP_SECONDS = 0.5  # A shorter time without a write is not marked.
-# Requests or runs that overlap are drawn in separate rows, at most this many. The last row has all
-# that are left.
+# Overlapping requests or runs are drawn in separate rows, up to this number of rows. Those that do
+# not fit share the last row.
 ROWS_MAX = 6
 _STATE, _ROW, _SPACE = 14.0, 7.5, 12.0
-_LINE_MIN = 6.0  # The mark hides the lines of shorter waits.
+_LINE_MIN = 6.0  # A shorter line would be hidden behind the request's mark.
 
 T = TypeVar("T")
 
@@ -37,7 +37,10 @@ class Lane(NamedTuple):
 
 
 def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale) -> Lane:
-    """The lane of a node: when it led, had a fault or took no write, and the writes to it."""
+    """Draw the lane of a node, with the writes that were sent to it.
+
+    The lane also shows when the node was the leader, had a fault, or acknowledged no writes.
+    """
     reigns = [("leads", "leads", each) for each in _reigns(evidence.sights, node)]
     faults = _hurt(node, evidence.faults)
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
@@ -81,7 +84,7 @@ def _named(name: str, parts: Iterable[Html]) -> Html:
 
 
 def _states(states: Iterable[tuple[str, str, Span]], scale: Scale, y: float) -> Html:
-    """Draw bars with a class, a text and a time. A text that does not fit is beside its bar."""
+    """Draw a labelled bar for each state. A label that does not fit is put beside its bar."""
     shown = [(class_, text, span) for class_, text, span in states if span.begin < scale.span.end]
     taken = [(scale.x(span.begin), scale.x(span.end)) for _class, _text, span in shown]
     parts = []
@@ -137,7 +140,10 @@ def run_class(run: WorkerRun) -> str:
 
 
 def _placed(spans: Iterable[tuple[float, float, T]]) -> list[tuple[int, float, float, T]]:
-    """Put each span into the first row that is free at its start. Short spans leave it free."""
+    """Put each span into the first row that is free when the span begins.
+
+    A span shorter than `_LINE_MIN` does not block its row for later spans.
+    """
     ends: list[float] = []
     placed = []
     for x, end, content in spans:

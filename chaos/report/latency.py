@@ -17,7 +17,7 @@ from quorate.chaos.report.markup import Html, join, tag
 LEAST_SECONDS, MOST_SECONDS = 0.001, 10.0  # Faster and slower requests are drawn at the edge.
 HEIGHT = 200.0
 _TOP = 14.0
-_LINE_MIN = 8.0  # Shorter waits are hidden by the mark.
+_LINE_MIN = 8.0  # A shorter line would be hidden behind the request's mark.
 _DECADES = ((0.001, "1 ms"), (0.01, "10 ms"), (0.1, "100 ms"), (1.0, "1 s"), (10.0, "10 s"))
 
 

@@ -1,4 +1,4 @@
-"""The marks of the charts: the shape shows the kind of a request, the filling its outcome.
+"""The marks of the charts: the shape shows the kind of a request, and the fill its outcome.
 
 A refusal because of the task's own state does not count as a failure, for example if a client
 cancels a task that has ended.

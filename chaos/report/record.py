@@ -27,7 +27,7 @@ class Record:
     command: str = ""  # The command that repeats the run.
     status: Status
     why: str
-    reason: str = ""  # `why` as a short clause.
+    reason: str = ""  # A short form of `why`, shown beside the verdict.
     onward: str = ""  # A suggestion for the next run.
     onward_command: str = ""
     promises: Sequence[str] = ()  # The promises that decide the status.
@@ -121,7 +121,7 @@ def _why(outcome: Outcome, *, is_broken: bool) -> str:
 
 
 def _reason(outcome: Outcome, *, is_broken: bool) -> str:
-    """The sheet's reason, if the run ended as the sheet says."""
+    """Return the reason from the experiment's sheet, or "" if the verdict is unexpected."""
     if is_broken:
         return outcome.sheet.reason_broken if outcome.status is Status.BROKEN else ""
     return outcome.sheet.reason if outcome.status is Status.HELD else ""

@@ -47,7 +47,7 @@ def prediction(record: Record) -> Html | None:
 
 
 def timeline(record: Record) -> Html:
-    """What happened, as printed during the run; details only in a second, folded list."""
+    """The events that were printed during the run. A second, collapsed list has the details."""
     lines = [told for told in record.story if not told.is_detail]
     story: Html | None = _story(lines)
     if len(lines) > STORY_LINES_MAX:  # Thousands of lines would hide the rest of the report.

@@ -101,8 +101,7 @@ class Driver:
         self._hooks = hooks
         self._timing = timing
         self._outbox: Outbox = []
-        # The size of the log entries in the outbox, for each connection.
-        self._outbox_bytes: dict[PeerConnection, int] = {}
+        self._outbox_bytes: dict[PeerConnection, int] = {}  # The size of the outbox's log entries.
         self._is_writing = False
         self._written_at = 0.0
         self._scheduled: asyncio.Handle | None = None  # The turn that `wake` has scheduled.
@@ -297,7 +296,8 @@ class Driver:
             reach("driver.before_tick")
             self.engine.tick()
             reach("driver.after_tick")
-            self._flush()  # Disk and peers can then work while this node applies entries.
+            # Flush first, so that the disk and the peers work while this node applies entries.
+            self._flush()
             if self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()

@@ -86,7 +86,8 @@ class Log:
         # The frames whose commands can be evicted, each with its first and last log index.
         self._evictable: deque[tuple[FramePlace, int, int]] = deque()
         self._evictable_bytes = 0
-        self._kept_bytes = segment_bytes // 8  # This much of the newest frames is not evicted.
+        # Commands in the newest frames stay in memory, up to this total size.
+        self._kept_bytes = segment_bytes // 8
         self._small_frame_bytes = segment_bytes // 8192  # Evicting smaller frames saves too little.
         self._evicted: dict[int, tuple[FramePlace, int]] = {}  # Log index -> frame, command size.
         self._sealed_index = self.last_index  # The last entry of the newest sealed generation.

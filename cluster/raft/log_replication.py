@@ -4,8 +4,8 @@ The number of unanswered entries is limited, and an acknowledgement is never rev
 (D2, D13, D19). Builds on `follower.py`.
 
 A follower that has clients gets entries and commit indexes at once. The fastest followers that form
-a majority with the leader get entries at once, too. Nobody waits for anything else, so it is sent
-in batches, which followers store and apply in much less time.
+a majority with the leader get entries at once, too. All other entries and commit indexes are sent
+in batches, because no client waits for them. Batches save the followers much processing time.
 """
 
 from __future__ import annotations
@@ -106,7 +106,11 @@ class Replicator(Follower):
                 self._announce_commit(peer)
 
     def _is_needed(self, progress: Progress) -> bool:
-        """Whether a commit, a transfer of leadership or a new member waits for this follower."""
+        """Whether this follower must get new entries at once.
+
+        This is true if a majority needs it, if its vote does not count yet, or during a leadership
+        transfer.
+        """
         if self._transfer_to is not None or not progress.is_counted:
             return True
         return progress in self._roster.fastest(self.configuration.votes_needed - 1)

@@ -1,7 +1,7 @@
 """A thread that does blocking work on files for an event loop, one job after another.
 
-Each write to the log passes through it, so it avoids the locks and the second future that a
-`ThreadPoolExecutor` needs for each job.
+Every write to the log runs on this thread, so the overhead of a job must be low. A
+`ThreadPoolExecutor` would need locks and a second future for each job.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class LogThread(Executor):
     def _run(self) -> None:
         while (job := self._jobs.get()) is not None:
             self._do(*job)
-            del job  # Free its data while the thread waits.
+            del job  # Free the job's data before the thread waits for the next job.
 
     def _do(self, work: Callable[[], object], future: asyncio.Future[object]) -> None:
         if future.cancelled():

@@ -42,7 +42,8 @@ class Progress:
         self.round = 0  # The newest heartbeat round that the peer has answered.
         self.sent_at = -math.inf  # When the leader last sent the peer a batch.
         self.sent_commit = 0  # The newest commit index that was sent to the peer.
-        self.has_clients_until = -math.inf  # Until then, clients may be waiting on the peer.
+        # Until this time, the leader assumes that the peer has clients.
+        self.has_clients_until = -math.inf
         self._goal = 0  # The end of the log when the current catch-up round started.
         self._goal_set_at = -math.inf
 
@@ -154,7 +155,7 @@ class Roster:
             progress.forget()
 
     def fastest(self, count: int) -> list[Progress]:
-        """The *count* connected members that have most of the log. Lower ids come first."""
+        """The *count* connected members with the longest logs. In a tie, the lower id wins."""
         peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
         peers.sort(key=_match_index, reverse=True)
         return peers[:count]

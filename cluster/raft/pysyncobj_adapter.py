@@ -281,7 +281,8 @@ class Stock(PlainState, SyncObj, Rules):
     def tick_if_needed(self) -> None:
         """As the leader, let pysyncobj commit entries, send heartbeats and check its majority.
 
-        Between its timers, only an acknowledgement gives it work, unless this node is alone.
+        The tick is skipped unless a timer is due, there is something to send or commit, or this
+        node is the only member.
         """
         now = self.clock()
         if now >= self._next_tick_at or not self._SyncObj__otherNodes:

@@ -28,7 +28,7 @@ class Traffic(StrEnum):
     __hash__ = str.__hash__  # Faster in lookups than `Enum.__hash__`, which is a Python function.
 
 
-# For each class: a request may start while less than this many quarters of the limit are in use.
+# How many quarters of the limit must be in use before requests of each class are refused.
 _QUARTERS: Mapping[Traffic, int] = MappingProxyType(
     {Traffic.SUBMISSION: 2, Traffic.READ: 3, Traffic.UPKEEP: 4}
 )
@@ -42,7 +42,8 @@ def traffic_of(command: Command[Any]) -> Traffic:
 class Backlog:
     """Counts the commands, reads and bytes in progress.
 
-    A request may start while the count is below the limit, even if the request itself exceeds it.
+    A request may start while the count is below the limit, even if this request takes the count
+    above the limit.
     """
 
     def __init__(self, *, commands_max: int, bytes_max: int) -> None:

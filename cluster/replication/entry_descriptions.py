@@ -74,7 +74,7 @@ def _schedule(command: PutSchedule) -> dict[str, Any]:
 def _flat(task: NewTask) -> dict[str, Any]:
     values = task._asdict()
     kind = values.pop("kind")._asdict()
-    del kind["left_out"]  # Flags in the bits of a number, which people cannot read.
+    del kind["left_out"]  # This field is a bit mask, which people cannot read.
     for name in ("limits", "holds_key"):
         if not kind[name]:
             del kind[name]

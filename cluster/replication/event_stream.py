@@ -85,7 +85,7 @@ class History:
 class Happened(NamedTuple):
     """Events of a range of log entries, in order. A group can contain events of several entries."""
 
-    complete_from: int  # The log index from which on no event is missing.
+    complete_from: int  # No event at or after this log index is missing.
     groups: Sequence[tuple[Event, ...]]
 
 

@@ -1,4 +1,4 @@
-"""Computes on the leader which moments of schedules are due next, and puts them into the log.
+"""On the leader, computes the next due times (*moments*) of schedules and puts them into the log.
 
 Moments are in the log some time before they are due. So after a change of leader, the next tasks
 need not wait until the new leader has computed moments. The new leader only compares the moments in
@@ -116,7 +116,7 @@ class SchedulePlanner:
             logger.error("this node cannot plan the schedule %s", error)  # noqa: TRY400
             self._failed.add(version)
             return
-        self._working[version] = work  # At the end, so that the other schedules come first.
+        self._working[version] = work  # Put this schedule last, so that the others come first.
 
 
 def _named(schedule: Unplanned, work: _Work) -> _Work:
@@ -128,7 +128,7 @@ def _named(schedule: Unplanned, work: _Work) -> _Work:
 
 
 def _plan(schedule: Unplanned, now_ms: int) -> _Work:
-    """Compute the next moments. Of moments that are late, keep only as many as may still run."""
+    """Compute the next moments. Keep only as many late moments as `catch_up` allows."""
     late_ms = now_ms - ON_TIME_MS - schedule.jitter_ms
     late_max = CAUGHT_UP_MAX[schedule.catch_up]
     found = deque(schedule.moments)

@@ -104,7 +104,8 @@ class Snapshots:
         growth = self._growth()
         if self._is_taking():
             self._turns.report(WRITING)
-            # Every member needs a turn before this node's next snapshot is due.
+            # Finish at full speed if the log grows quickly. Otherwise the other members could not
+            # all write their snapshots before this node's next one is due.
             if growth * len(self._engine.configuration.members) > 1:
                 self._pace.hurry()
         elif growth > OVERDUE_GROWTH:

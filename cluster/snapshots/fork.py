@@ -33,9 +33,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 class Pace:
     """Slows a child down, until the parent needs the result.
 
-    A low priority is not enough. It has no effect on processes in other sessions or containers.
-    The child also competes for caches and the disk, and copies each page of memory that it reads,
-    because Python updates reference counts.
+    A low priority is not enough. Priorities do not apply between processes of different sessions or
+    containers. The child also competes for caches and the disk, and copies each page of memory that
+    it reads, because Python updates reference counts.
     """
 
     def __init__(self) -> None:

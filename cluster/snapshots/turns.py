@@ -1,7 +1,7 @@
 """Lets the nodes write their snapshots one after another, so that a majority keeps its speed.
 
 Each node reports its stage to the leader. When no node is writing, the leader gives the turn to the
-node that has waited longest. Nothing here is stored, and safety must not depend on it: after a
+node that has waited longest. The turns are not stored, and safety must not depend on them: after a
 change of leader, two nodes may write at once.
 """
 
@@ -13,7 +13,7 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 
-TURNS_FROM = 3  # Programs that support only older rules reject the messages about turns.
+TURNS_FROM = 3  # Nodes that do not support this version of the rules reject messages about turns.
 
 # The stages of a node.
 IDLE = "idle"

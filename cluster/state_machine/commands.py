@@ -134,8 +134,8 @@ class Offer(Command[Offered | Refused]):
     that were already granted under this epoch. If *slots* is higher than the number with which the
     worker registered, the registered number applies.
 
-    *ahead* has pairs of a type and a number. The worker accepts a task of such a type without a
-    free slot, while it holds fewer than that number of tasks beyond its slots.
+    *ahead* has pairs of a type and a number. The worker gets tasks of that type even without a free
+    slot, until that many tasks wait in the worker.
     """
 
     op: ClassVar[str] = "offer"

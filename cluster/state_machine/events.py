@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-ERROR_TOLD_MAX: Final = 256  # How many characters of an error an event has; the task has all.
+# Events shorten an error to this many characters. The task keeps the whole error.
+ERROR_TOLD_MAX: Final = 256
 
 
 class Position(NamedTuple):

@@ -140,7 +140,8 @@ class SharedKind:
         self.level = home.level(plain.priority)  # The queue's pending tasks of this priority.
         self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
         self.tasks = 0  # How many tasks have this kind.
-        self.durations: TypeDurations | None = None  # Of this type; None before the first run.
+        # The wait and run times of this task type; None before the first run.
+        self.durations: TypeDurations | None = None
         # Where the pending tasks of this kind wait. The value is valid only while there are such
         # tasks.
         self.head: Head | None = None

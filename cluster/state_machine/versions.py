@@ -29,7 +29,7 @@ Version 3:
 - Tasks can have keys, tenants and limits, and can be unique (`flow_control/`).
 - Short tasks are leased ahead to workers that ask for it (`scheduler.lease_ahead`).
 - One command accepts many results (`outcomes.complete_batch`).
-- Events say who caused them by a manual action (`commands.Signed`).
+- Events of manual actions name the user (`commands.Signed`).
 """
 
 from __future__ import annotations

@@ -86,7 +86,7 @@ class ClientSocket(aiohttp.ClientWebSocketResponse):
 
 
 class Transfers:
-    """Measures for how long unfinished messages have been arriving on a connection.
+    """Measures the time that a connection spends on transferring large messages.
 
     On a slow link a large message takes minutes. Timeouts must tell such a transfer from silence.
     """
@@ -94,7 +94,7 @@ class Transfers:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._continued_at: float | None = None
-        # The total up to the newest data. Since then, the other side may have been silent.
+        # The total transfer time. It grows only when data arrives, not during silence.
         self.seconds = 0.0
 
     def go_on(self) -> None:
@@ -122,7 +122,7 @@ class Connection:
         self.url = url
         self.closed = asyncio.Event()  # Set once no more calls can be made.
         self.close_reason = ""
-        # Nodes of the first version know neither `Prefer: wait` nor some members of calls.
+        # Nodes of the first version do not support `Prefer: wait`, and refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
         self._session = session
         self._socket = socket
@@ -130,8 +130,8 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Answer]] = {}
-        # For each call with a timeout: its deadline, name and timeout, and the time of transfers
-        # that the deadline includes. One timer serves all calls.
+        # For each call with a timeout: its deadline, its name, its timeout, and the value of
+        # `transfers.seconds` when the deadline was set. One timer serves all calls.
         self._deadlines: dict[int, tuple[float, str, float, float]] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
@@ -319,10 +319,10 @@ class Connection:
         self._timer = self._loop.call_at(deadline, self._expire) if deadline < math.inf else None
 
     def _expire(self) -> None:
-        """Fail the calls whose time is over.
+        """Fail the calls that have timed out.
 
-        If data of large messages was arriving during that time, a call first gets as much extra
-        time, because its response may be waiting behind that data.
+        A response may be stuck behind a large message. So a call's deadline is first extended by
+        the time that was spent on transferring such messages.
         """
         now, earliest = self._loop.time(), math.inf
         for number, (deadline, name, seconds, transferred) in self._deadlines.items():

@@ -167,7 +167,7 @@ class Caller:
             await self._acquire(places, began, patience + (WAIT_SECONDS_MAX if wait else 0))
             began, now = max(began, self._answered_at), clock.time()
         try:
-            # If there is no time for retries, the only attempt may take all `answer_seconds`.
+            # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
             if wait:
                 call = self._as_long_poll(call, wait, now + patience)
@@ -246,7 +246,8 @@ class Caller:
             connection = connections.get(url) or await connections.open(url)
             if call.is_limited and not connection.is_first_version:
                 left = call.until - clock.time()
-                if left < seconds + PROPOSE_TIMEOUT_SECONDS:  # Otherwise it shortens no time limit.
+                # Shorten the timeouts of this attempt only if little time is left.
+                if left < seconds + PROPOSE_TIMEOUT_SECONDS:
                     left = max(left, ATTEMPT_SECONDS_MIN)
                     seconds = min(seconds, left + LATE_SECONDS)
                     extras = preferring_wait(extras, left)

@@ -20,7 +20,8 @@ class Connections:
         self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
         self._credentials = credentials
         self._opened: dict[str, asyncio.Task[Connection]] = {}
-        self._ready: dict[str, Connection] = {}  # The results of these tasks.
+        # The connections that the tasks in `_opened` have opened.
+        self._ready: dict[str, Connection] = {}
         # Connections to stopping nodes: they get no new calls, but still receive responses.
         self.leaving: set[Connection] = set()
         self._closing: set[asyncio.Task[None]] = set()

@@ -58,7 +58,8 @@ class SubmitOptions(TaskOptions, total=False):
     delay: Duration
     run_at: Moment
     key: str  # Tasks with the same key in one queue run one at a time, in order.
-    key_on_failure: Literal["continue", "hold"]  # What tasks with this key do after a failure.
+    # Whether later tasks with this key may run after this task has failed.
+    key_on_failure: Literal["continue", "hold"]
     tenant: str  # The tenants of a queue take turns.
     # Submit no task if an equal task is waiting, is unfinished, or was submitted within this time.
     unique: Literal["waiting", "unfinished"] | Duration

@@ -39,7 +39,8 @@ from quorate.gateway.wire.ids import random_bits
 _log = logging.getLogger(__name__)
 
 SIGNS_OF_LIFE_FROM = 3  # From this rules version on, a heartbeat need not list the leases.
-# The newest request is kept for this many workers, so that a repetition gets the same answer.
+# The node remembers each worker's newest request, so that a repetition gets the same answer. It
+# does so for at most this many workers.
 REMEMBERED_MAX = 10_000
 _DRAWN_BITS = 15  # Random bits: two nodes may begin polls of one worker at the same log index.
 
@@ -193,7 +194,7 @@ class Polls:
         return Committed(leases, answered.index, answered.term) if leases else None
 
     async def _unseen(self, worker_id: str, wanted: Wanted) -> Given | None:
-        """The worker's leases that are missing from *wanted*, or None if none are missing."""
+        """Return the worker's leases that its request does not list, or None if it lists all."""
         heartbeat = Heartbeat(worker_id, wanted.lease_tokens or (), self._replica.node_id)
         renewed = accepted(await self._replica.propose(heartbeat))
         answered = await self._replica.read(

@@ -54,7 +54,7 @@ class Upstream:
         self.name = name
         self.url = url
         self.is_up = True  # Assumed until a connection or several probes fail.
-        # Whether each request is an endless stream.
+        # The requests in progress. The value is True if the request is an endless stream.
         self._requests: dict[asyncio.Timeout, bool] = {}
 
     def __str__(self) -> str:

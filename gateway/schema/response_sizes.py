@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.queries import Progress, QueueView, TaskView
 
-ANSWER_BYTES_MAX = 7 << 20  # At most 16 MiB once encoded, which is the limit of a message.
+ANSWER_BYTES_MAX = 7 << 20  # Encoding can grow this to at most 16 MiB, the size limit of a message.
 _AROUND_BYTES_MAX = 2 << 10  # Limit for the field names, ids, numbers and times of one task.
 _HEADER_BYTES_MAX = 9
 

@@ -55,7 +55,7 @@ _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.
 _DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
 
 TEMPLATES_MAX = 1_024
-TEMPLATE_BYTES_MAX = 1_024  # Templates of larger fields are not kept.
+TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.
 
 _ALL_LEFT_OUT = (1 << len(worker_bodies.TYPE_OPTIONS)) - 1
 _WITHOUT = {field.name: ~(1 << place) for place, field in enumerate(worker_bodies.TYPE_OPTIONS)}
@@ -68,7 +68,7 @@ class _Template(Struct, frozen=True):
     delay_ms: int
     run_at_ms: int | None
     extras: Extras | None
-    unique: Members | None  # The fields of a task that must be unique.
+    unique: Members | None  # If the task must be unique, the fields of its submission.
     written_in: Format
 
     def task(self, task_id: str, data: object, key: str | None, trace: str | None) -> NewTask:
@@ -82,8 +82,8 @@ class _Template(Struct, frozen=True):
         return new if key is None else _keyed(new, key, data)
 
 
-# The templates by their packed fields, and by all else that they depend on. Unlike Python's values,
-# packed values distinguish `true` from 1.
+# The cached templates. The key has the packed fields and all other inputs of a template. The fields
+# are packed because Python would treat `True` and 1 as the same key.
 _templates: dict[tuple[bytes, SubmitDefaults, Format, int], _Template] = {}
 
 
@@ -201,7 +201,10 @@ def _read(
     written_in: Format,
     rules: int,
 ) -> NewTask | None:
-    """The task of a submission. None if it is invalid: `SUBMISSION` then finds all its errors."""
+    """Return the task of a submission, or None if the submission is invalid.
+
+    The caller then reads the body with `SUBMISSION`, which reports all errors.
+    """
     if not isinstance(body, dict) or "data" not in body:
         return None
     fields = body.copy()
@@ -302,7 +305,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
 
 
 def _keyed(new: NewTask, key: str, data: object) -> NewTask:
-    """Return *new* with *key* and a digest of the task's body without id, sender and trace."""
+    """Add *key* and a digest of the task to *new*. The digest ignores id, sender and trace."""
     extras = new.extras or NO_EXTRAS
     type_, _content_type, *rest = kind_as_submitted(new.kind)
     described = [type_, "", *rest]

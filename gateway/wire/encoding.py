@@ -28,7 +28,9 @@ INTEGER_MIN = -(1 << 63)
 INTEGER_MAX = (1 << 64) - 1
 _BYTES_MEMBER = "$bytes"
 _PLAIN = frozenset({str, bytes, bool, type(None)})  # Values of these types need no check.
-_TYPED_LEVELS = 7  # Each further level would double the size of the type from `_common_values`.
+# How many levels of nesting msgspec checks. Each level doubles the size of the type that
+# `_common_values` builds.
+_TYPED_LEVELS = 7
 
 
 class Format(StrEnum):
@@ -62,7 +64,7 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     if written_in is _MSGPACK:
         try:
             value: object = _unpack_common(body)
-            if pack(value) == body:  # With duplicate members, the bytes would differ.
+            if pack(value) == body:  # This comparison fails if the body has duplicate keys.
                 return value
         except (msgspec.DecodeError, UnicodeDecodeError):
             pass  # The body is unusual or invalid. The checks below decide, and name the reason.
@@ -276,7 +278,8 @@ def _refuse_lone_surrogates(value: object) -> None:
 pack = msgspec.msgpack.Encoder(enc_hook=partial(_copied, _MSGPACK)).encode  # For trusted values.
 _json_response = msgspec.json.Encoder(enc_hook=partial(_copied, _JSON)).encode
 _unpack_common = msgspec.msgpack.Decoder(_common_values()).decode
-# Payloads are not written by msgspec: its form of bytes and floats differs from the stored one.
+# Do not use msgspec for JSON payloads: it writes bytes and floats differently from the payloads
+# that are already stored.
 _json_text = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_tagged
 ).encode

@@ -17,7 +17,7 @@ from array import array
 _RANDOM_BITS = 74  # rand_a (12) and rand_b (62).
 _TAIL_BITS = 48  # The last of the five groups of digits.
 _TAIL_MASK = (1 << _TAIL_BITS) - 1
-_STEPS_BYTES = 256  # How many random bytes are drawn at once for increments, which have 32 bits.
+_STEPS_BYTES = 256  # How many random bytes are drawn at once. Each increment uses four of them.
 _PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", re.ASCII)
 
 
@@ -55,8 +55,8 @@ class Sequence:
 
     def __init__(self) -> None:
         self._unix_ms = -1  # The time in the newest id.
-        self._random = 0  # Its random bits, without those of the tail.
-        self._head = ""  # Its text before the tail.
+        self._random = 0  # The random bits of the newest id, except those in the tail.
+        self._head = ""  # The text of the newest id, without the tail.
         self._tail = 0
         self._steps = array("I")  # Random increments for the next ids of this millisecond.
         self._lock = threading.Lock()  # Each blocking client creates ids on a thread of its own.

@@ -1,6 +1,7 @@
-"""Decides how many tasks a worker leases ahead, from how long its handlers took.
+"""Decides how many tasks a worker leases ahead, based on how long its handlers took.
 
-It reads no clock: the session gives it the durations.
+A task that is *leased ahead* waits in the worker until a slot is free. This module reads no clock:
+the session measures the durations.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX
 
-WORK_SECONDS: Final = 0.05  # The worker asks for the tasks that it can start in this time.
+WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
 WAIT_SECONDS_MAX: Final = 0.1  # If a task has waited this long, all waiting tasks are returned.
 RUN_SECONDS_MAX: Final = 0.025  # Types that take longer on average are not leased ahead.
 RUNS_MIN: Final = 16  # A type is leased ahead only after this many runs.
@@ -18,7 +19,7 @@ _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run t
 
 
 class _Runs:
-    """The runs of one type since its number of tasks was last calculated."""
+    """The runs of one task type since `Ahead` last calculated how many of these tasks to lease."""
 
     __slots__ = ("count", "seconds")
 
@@ -28,7 +29,7 @@ class _Runs:
 
 
 class Ahead:
-    """For each type with short runs, how many tasks the worker wants beyond its slots."""
+    """How many tasks of each type the worker wants to hold in addition to those that it runs."""
 
     def __init__(self, slots: int, *, is_enabled: bool = True) -> None:
         self.wanted: dict[str, int] = {}
@@ -59,7 +60,7 @@ class Ahead:
         self.has_changed |= self.wanted.get(type_, 0) != before
 
     def forget(self) -> None:
-        """Ask for nothing until new runs are measured."""
+        """Discard all measurements, and lease no tasks ahead until new runs are measured."""
         self.has_changed |= bool(self.wanted)
         self.wanted.clear()
         self._runs.clear()
@@ -69,7 +70,8 @@ class Ahead:
         if mean_seconds > RUN_SECONDS_MAX:
             return 0
         fitting = int(WORK_SECONDS * self._slots / mean_seconds)
-        # Each change needs a new offer. So the number leaves room for durations that vary.
+        # Each change of the number needs a new offer. To keep changes rare although durations vary,
+        # ask for fewer tasks than fit, and keep the old number if it is close enough.
         if fitting // 2 <= before <= fitting:
             return before
         return min(fitting * 3 // 4, runs.count * _GROWTH, TASKS_MAX)

@@ -20,7 +20,7 @@ class Description:
     tags: tuple[str, ...] = ()
     code_version: str | None = None
     options: Mapping[str, Object] | None = None  # Options by task type.
-    lease_ahead: bool = True  # Stated in offers, not in the registration.
+    lease_ahead: bool = True  # This field is not in the registration: it affects only offers.
 
     def registration(self, worker_id: str) -> Object:
         """The body of the call `register`."""

@@ -70,7 +70,7 @@ def message_of(error: BaseException) -> str:
 
 
 def encodable(text: str) -> str:
-    """*text* with lone surrogates escaped, which UTF-8 cannot encode."""
+    """Escape the lone surrogates in *text*, because UTF-8 cannot encode them."""
     return text.encode("utf-8", "backslashreplace").decode()
 
 

@@ -32,8 +32,8 @@ from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.tasks import Handler, kept, kept_with_size
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
-# How many times workers try to start a task whose data no program has checked. These tries take
-# about 15 seconds.
+# How many times workers try to start a task if the submitter has not checked its data. These tries
+# take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
 
 log = logging.getLogger(__name__)
@@ -262,7 +262,7 @@ async def _contain(call: Callable[[], Any]) -> Any:
 
 
 def _in_thread(work: Callable[[], Any], *, name: str) -> asyncio.Future[Any]:
-    """Run *work* on a new daemon thread. If it hangs, other tasks and the exit are not blocked."""
+    """Run *work* on a new daemon thread, which blocks neither other tasks nor the worker's exit."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[Any] = loop.create_future()
     variables = contextvars.copy_context()

@@ -18,7 +18,7 @@ from quorate.node.worker.outcomes import Completed, Outcome, unspeakable
 
 log = logging.getLogger(__name__)
 
-# After more internal errors than this, a report is not repeated: it probably causes the errors.
+# If a report gets more internal errors than this, it probably causes them and is not repeated.
 FAILURES_MAX: Final = 10
 BATCH_RESULTS_MAX: Final = 256
 BATCHED_BYTES_MAX: Final = 2 << 10  # A larger result gets a call of its own.
@@ -29,7 +29,7 @@ class Hold(Enum):
 
     WAITING = auto()  # All slots are in use.
     RUNNING = auto()
-    REPORTING = auto()  # The task's outcome, or its return, must reach the cluster.
+    REPORTING = auto()  # The cluster must be told that the task has ended or is returned.
     LOST = auto()  # The cluster revoked the lease. The handler is stopping; its outcome is ignored.
 
 
@@ -61,7 +61,7 @@ class HeldLease:
         self.token: int = lease["lease_token"]
         self.task_id: str = lease["id"]
         self.hold = WAITING
-        self.since = now  # When it arrived, or when its handler started.
+        self.since = now  # When the lease arrived or, once the handler runs, when it started.
         self.outcome: Outcome | None = None  # Stays None if the task is returned without a run.
         self.progress: tuple[Any] | None = None  # The latest progress, until it is confirmed.
         self.sent: tuple[Any] | None = None  # The progress in the current call.
@@ -80,7 +80,7 @@ class Tokens(Protocol):
 
 
 class HeldLeases:
-    """All leases of one worker. At most *slots* of them run; the others wait in their order."""
+    """All leases of one worker. At most *slots* of them run; the others wait in line."""
 
     def __init__(self, slots: int, calls: Calls, clock: Callable[[], float], ahead: Ahead) -> None:
         # The leases that heartbeats renew. Waiting leases are left out, so that the cluster takes
@@ -110,7 +110,7 @@ class HeldLeases:
     # Starting and stopping.
 
     def accept(self, leases: Iterable[Object]) -> None:
-        """Hold new leases, and start as many as slots are free."""
+        """Add new leases, and start a task in each free slot."""
         now = self._clock()
         for lease in leases:
             held = HeldLease(lease, now)
@@ -230,9 +230,9 @@ class HeldLeases:
 
     @property
     def is_batch_due(self) -> bool:
-        """Whether to call `send_batch`.
+        """Whether to call `send_batch` now.
 
-        While the slots have more work, results are collected until the last batch is answered.
+        While tasks wait for a slot, the next batch is sent only after earlier batches are answered.
         """
         return bool(self._results) and not (self._batches and self.waiting)
 
@@ -246,7 +246,11 @@ class HeldLeases:
             self._calls.ask("complete_batch", {"results": results})
 
     def batch_answered(self, ask: Ask, status: int, value: Object) -> None:
-        """Handle the response to a batch. A refused result is sent alone, to get the reason."""
+        """Handle the response to a batch.
+
+        The response does not say why a result was refused, so such a result is sent again by
+        itself.
+        """
         self._batches -= 1
         refused = frozenset(value.get("refused", ()))
         for _, token, _ in ask.body["results"]:
@@ -278,7 +282,7 @@ class HeldLeases:
             self._remove(token)
 
     def breaks_nodes(self, ask: Ask) -> bool:
-        """Count an internal error. Returns whether there were too many to repeat this call."""
+        """Count an internal error of this call. Returns True if the call must not be repeated."""
         held = None if ask.token is None else self._by_token.get(ask.token)
         if held is None:
             return False

@@ -122,7 +122,8 @@ class Session:
         if orders["drain"]:
             self.drain()
         if self._ahead.wanted and not self.leases.takes_batches:
-            # A cluster with older rules has ignored `ahead`. It may have been upgraded since.
+            # A cluster with older rules ignores `ahead`. Repeat the offer, because the cluster may
+            # have been upgraded in the meantime.
             self._ahead.has_changed = True
 
     def ended(self, worker_id: str) -> None:
@@ -184,7 +185,8 @@ class Session:
         self._offer_if_changed()
         self.leases.return_waiting()
         if self.calls.is_connected and self._offered is not None and not self.is_idle:
-            # Nothing depends on this call: it shows people which workers are stopping.
+            # The worker can stop without this call. It only lets users see that the worker is
+            # stopping.
             self.calls.ask("drain", {"id": self.worker_id})
         self._leave_if_done()
 
@@ -256,9 +258,10 @@ class Session:
             self._offer()
 
     def _offer_ahead(self) -> None:
-        """Tell the cluster if the worker wants another number of tasks ahead."""
+        """Send a new offer if the number of tasks to lease ahead has changed."""
         if self._ahead.has_changed and self._is_offer_accepted and not self.is_draining:
-            # The node knows what it has sent. A list would miss the leases that are on their way.
+            # Do not list the leases: the list would lack those that are still on their way to the
+            # worker. The node knows which leases it has sent.
             self._offer(lists_leases=False)
 
     def _offer(self, *, after_seconds: float = NOW, lists_leases: bool = True) -> None:

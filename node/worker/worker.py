@@ -121,7 +121,8 @@ class TaskWorker:
             memory_bytes_max=settings.process_memory_bytes_max,
         )
         self._waiting = Waiting(settings.slots)
-        self._spans: dict[int, RunSpan] = {}  # Of the runs, by lease token, if tracing is on.
+        # The span of each run by lease token, if tracing is on.
+        self._spans: dict[int, RunSpan] = {}
         self._is_acting = self._is_batch_planned = False
         self._overdue: asyncio.TimerHandle | None = None
         self._heartbeats: HeartbeatSender | None = None
@@ -174,7 +175,8 @@ class TaskWorker:
                 await self._leave()
                 raise
             finally:
-                self._session.leases.return_waiting()  # Nothing may start while the runs end.
+                # No waiting task may start while the running ones are stopped.
+                self._session.leases.return_waiting()
                 for task in (linking, serving):
                     task.cancel()
                 await asyncio.gather(linking, serving, return_exceptions=True)
@@ -317,7 +319,8 @@ class TaskWorker:
 
     def _act(self) -> None:
         """Carry out the session's actions."""
-        if self._is_acting:  # A task has ended at its start. The loop below starts the next one.
+        # This call is nested if a task ends as soon as it starts. The outer call continues.
+        if self._is_acting:
             return
         session = self._session
         self._is_acting = True
@@ -329,7 +332,8 @@ class TaskWorker:
             self._is_acting = False
         if not self._is_batch_planned and session.leases.is_batch_due:
             self._is_batch_planned = True
-            self._loop.call_soon(self._send_batch)  # More handlers may end in this turn.
+            # Wait for other handlers that end in this turn of the event loop.
+            self._loop.call_soon(self._send_batch)
         if session.leases.is_draining or session.refused is not None:
             self._changed.set()
 

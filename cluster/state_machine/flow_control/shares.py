@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from quorate.cluster.state_machine.flow_control.gates import Waiter
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
-_ROUND = 1 << 64  # Larger than any count, and than the difference between any two turns.
+_ROUND = 1 << 64  # This exceeds every count, and every difference between two turns.
 
 
 class Tenant:

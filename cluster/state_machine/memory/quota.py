@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.state import Space, State
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Parts that tasks may use before they end.
-# If tasks that have not ended use more parts, they store no more exceptions.
+# If unfinished tasks use more parts than this, new exceptions are not stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
 

@@ -103,7 +103,7 @@ class Schedule:
     last_task_id: str | None = None
     submitted: int = 0  # How many tasks the schedule has submitted.
     missed: int = 0  # Moments that passed during an outage or a pause.
-    skipped: int = 0  # Moments without a task because an earlier one had not ended.
+    skipped: int = 0  # Moments that were skipped because an earlier task had not ended.
     timer: int | None = None  # When it is due next: a `due_key` in calendar time.
 
     @property

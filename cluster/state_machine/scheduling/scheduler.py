@@ -111,7 +111,7 @@ def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
 
 
 def lease_ahead(state: State) -> None:
-    """Lease tasks ahead, in turns, to the workers that reported an outcome in this log entry.
+    """Lease tasks ahead to the workers that reported an outcome in this log entry, round robin.
 
     Only an outcome shows that a worker makes progress, so a stuck or dead worker gets nothing.
     This is the last step of an entry, so the free slots of all workers are filled first.
@@ -127,7 +127,10 @@ def lease_ahead(state: State) -> None:
 
 
 def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
-    """Lease the worker's next task ahead; False if it needs a free slot. No task overtakes it."""
+    """Lease the next task ahead to *worker*, and return whether that was possible.
+
+    If the next task must wait for a free slot, no later task is leased in its place.
+    """
     group = state.groups.of_worker.get(worker.number)
     if group is None or group.node.is_suspended or worker.is_reserved or worker.is_silent:
         return False
@@ -147,11 +150,13 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
 
 def _may_wait_in_worker(state: State, task: Task) -> bool:
     kind = task.kind
-    # Keys, limits and timeouts count from the lease, so the handler must start with the lease.
+    # Keys, limits and timeouts take effect when a task is leased. Such a task must therefore start
+    # at once, and cannot wait in the worker.
     if task.has_key or kind.has_gates or kind.policy.timeout_ms is not None:
         return False
     run = task.run
-    # If the task has crashed its last worker, it needs a slot to become a suspect the next time.
+    # A task whose last worker was lost may have caused the crash. It must wait for a free slot,
+    # because a task that is leased ahead would not become a suspect after another crash.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:

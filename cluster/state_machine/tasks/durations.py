@@ -49,7 +49,7 @@ class Durations:
     def add(self, ms: int) -> None:
         """Count one duration."""
         at = 0
-        for bound in BOUNDS_MS:  # Compiled, this is faster than `bisect`.
+        for bound in BOUNDS_MS:  # In compiled code, this loop is faster than `bisect`.
             if ms <= bound:
                 break
             at += 1

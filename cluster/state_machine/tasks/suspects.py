@@ -173,7 +173,10 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
 
 
 def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
-    """End the reservations that no suspect needs. Suspects wait for the groups in *awaiting*."""
+    """End the reservations that no suspect needs.
+
+    *awaiting* contains the worker groups that suspects are still waiting for.
+    """
     reserved = state.groups.reserved
     for number in sorted(reserved):
         group = state.groups.of_worker[number]
