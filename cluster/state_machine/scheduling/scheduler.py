@@ -34,7 +34,7 @@ def match(state: State) -> None:
     fresh = state.groups.fresh
     token_max = state.newest_token + LEASES_MAX
     while fresh:
-        sources = list(fresh)
+        sources = _sources(fresh)
         # The loop can add new items to `fresh`: when a task expires, the next task with its key
         # becomes available.
         fresh.clear()
@@ -49,6 +49,21 @@ def match(state: State) -> None:
             fresh.clear()
             fresh.update(dict.fromkeys(sources + added))
             return
+
+
+def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
+    """The sub-queues and worker groups to serve.
+
+    Tenants may have begun to take turns after a sub-queue was added to *fresh*. Its worker groups
+    are then served instead, because only they compare the sub-queues of all tenants.
+    """
+    sources: list[SubQueue | WorkerGroup] = []
+    for source in fresh:
+        if isinstance(source, SubQueue) and source.home.has_turns and source.turn is not None:
+            sources.extend(source.partition.groups)
+        else:
+            sources.append(source)
+    return sources
 
 
 def _serve_all(state: State, sources: list[SubQueue | WorkerGroup], token_max: int) -> None:

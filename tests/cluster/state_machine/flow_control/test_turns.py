@@ -122,3 +122,13 @@ def test_a_suspect_needs_no_other_tasks_of_its_tenant(driver):
     driver.after(0)
 
     assert "suspect" in driver.work_off("v")[:3]
+
+
+def test_tasks_without_a_tenant_take_turns_with_a_tenant_that_arrives_in_the_same_entry(driver):
+    driver.worker(slots=4)
+    driver.submit(*numbered("none", 4), delay_ms=100)
+    driver.submit(*numbered("acme", 4), tenant="acme", delay_ms=100)
+
+    driver.after(100)
+
+    assert [task[:4] for task in driver.running()] == ["none", "acme", "none", "acme"]
