@@ -25,7 +25,9 @@ BATCH_ENTRIES = 1_024
 STALL_TIMEOUTS = 5  # A leader steps down if a disk write takes this many election timeouts.
 FLIGHT_ENTRIES = 4_096  # The limit for entries that were sent to a follower but not acknowledged.
 BATCH_SECONDS = 0.01  # The time between two batches for a follower without clients.
-CLIENTS_SECONDS = 1.0  # How long a follower counts as having clients after a request.
+# How long a follower counts as having clients after a request. This must be much less than 2 s,
+# because even an unused follower asks the leader for its commit index that often.
+CLIENTS_SECONDS = 0.2
 
 
 class Replicator(Follower):
