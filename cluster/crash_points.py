@@ -1,9 +1,9 @@
 """Named points at which tests can kill a process, to test crashes at the worst moments.
 
-`reach` does nothing until a test arms it. The simulator arms it with a function. A real process is
-armed by `QUORATE_CRASH_AT=name` or `name:count`: it kills itself with SIGKILL when it reaches the
-point for the count-th time. Tests find the names by searching the sources, so every call must pass
-a string literal.
+`reach` normally does nothing. The simulator installs a callback, which `reach` calls at each point.
+With `QUORATE_CRASH_AT=name`, a real process kills itself with SIGKILL when it reaches that point.
+With `name:3`, it does so the third time. Tests find the names by searching the sources, so every
+call must pass a string literal.
 """
 
 from __future__ import annotations

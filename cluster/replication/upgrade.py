@@ -77,7 +77,7 @@ class Upgrade:
         for member in self._driver.engine.configuration.members:
             if not self._is_reached(member.id):
                 raise ChangeRefused(
-                    f"{member.id} cannot be reached; all nodes must run the new version"
+                    f"{member.id} cannot be reached, so its version cannot be checked"
                 )
             self.check_program(member.id)
         self._is_asked = True

@@ -50,7 +50,7 @@ class Kind(NamedTuple):
     policy: Policy = _PLAIN
     requires: tuple[str, ...] = ()  # The tags that a worker must have, sorted.
     namespace: str = DEFAULT_NAMESPACE
-    # The following fields were added in version 3 of the rules: see `values_of_kind`.
+    # Older programs do not know the following fields, so `values_of_kind` omits them if unset.
     #
     # Options that the submitter did not set, one bit each, in the order of `TypeOptions`.
     left_out: int = 0
@@ -128,7 +128,7 @@ class Extras(NamedTuple):
     meta: tuple[tuple[str, str], ...] = ()
     traceparent: str | None = None
     submitted_by: str | None = None
-    # The following fields were added in version 3 of the rules: see `values_of_extras`.
+    # Older programs do not know the following fields, so `values_of_extras` omits them if unset.
     #
     # Tasks with the same key in the same queue run one at a time, in order.
     key: str | None = None

@@ -167,7 +167,7 @@ def _from_msgpack(body: bytes) -> object:
     except Undecodable:
         raise
     except (ValueError, msgpack.UnpackException) as error:
-        raise Undecodable(f"not msgpack: {error or type(error).__name__}") from None
+        raise Undecodable(f"not msgpack: {str(error) or type(error).__name__}") from None
 
 
 def _members(pairs: list[tuple[str, object]]) -> object:

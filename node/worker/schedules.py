@@ -64,7 +64,7 @@ def schedule(
         try:
             handler.check(dict(stated.arguments))
         except NotStarted as error:
-            raise TypeError(f"{error}; @schedule(arguments={{…}}) sets the arguments") from None
+            raise TypeError(f"{error}; set arguments with @schedule(arguments={{…}})") from None
         handler.schedules += (stated,)
         return handler
 

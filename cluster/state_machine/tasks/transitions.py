@@ -42,7 +42,7 @@ def move(state: State, task: Task, status: TaskStatus, turn: int | None = None) 
 
     The caller must first set the fields that the new status needs.
 
-    *turn* is the new turn; None keeps the old one. The task must have a `run`.
+    *turn* is the task's new sort key; None keeps the old one. `task.run` must not be None.
     """
     run = task.run
     assert run is not None, "a task that changes its status has a run"
