@@ -20,6 +20,7 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.ids import new_id
+from quorate.node.local.cluster import wait_until
 
 
 def _free_port() -> int:
@@ -78,6 +79,12 @@ async def url(replica: Replica) -> AsyncIterator[str]:
 async def http(url: str) -> AsyncIterator[aiohttp.ClientSession]:
     """A plain HTTP client for the gateway."""
     async with aiohttp.ClientSession(url) as session:
+
+        async def is_ready() -> bool:
+            async with session.get("/readyz") as answer:
+                return answer.status == 200
+
+        await wait_until(is_ready, what="the node to be ready", timeout_seconds=30)
         yield session
 
 
