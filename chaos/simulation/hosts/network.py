@@ -84,7 +84,13 @@ class Network:
         answered: asyncio.Future[End] = process.create_future()
         there = self.latency(process.host, host)
         self.world.after(there, self._request, process, factory, (host, port), answered)
-        end = await answered
+        try:
+            end = await answered
+        except asyncio.CancelledError:
+            # A real event loop also closes a connection that opened just before the cancellation.
+            if not answered.cancelled() and answered.exception() is None:
+                answered.result().close()
+            raise
         return end, end.protocol
 
     def _request(

@@ -25,9 +25,9 @@ PROFILED = (
 SEEDS_MAX = 20
 # Which seeds show a bug changes with the engine; these bugs have long stretches without one.
 FIRST_SEEDS = {
-    "commit-of-an-earlier-term": 2_050,
+    "commit-of-an-earlier-term": 2_120,
     "one-step-backtracking": 3_000,
-    "read-back-is-durable": 3_010,
+    "read-back-is-durable": 3_030,
 }
 
 
