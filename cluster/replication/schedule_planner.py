@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_moments import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
-from quorate.cluster.state_machine.schedules.records import MOMENTS_MIN, ScheduleKey
+from quorate.cluster.state_machine.schedules.records import MOMENTS_MIN, ScheduleKey, Timing
 
 logger = logging.getLogger(__name__)
 
@@ -135,6 +135,10 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
     missed = missed_until_ms = 0
     is_last_known = True
     newest_ms = found[-1] if found else schedule.after_ms
+    if skipped := _late_intervals(schedule.timing, newest_ms, late_ms)[: -late_max - 1]:
+        missed = len(found) + len(skipped)
+        missed_until_ms = newest_ms = skipped[-1]
+        found.clear()
     for moment_ms in moments(schedule.timing, after_ms=newest_ms):
         found.append(moment_ms)
         if len(found) > late_max and found[late_max] <= late_ms:
@@ -145,6 +149,16 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
             break
         yield None
     yield Plan(*schedule[:4], tuple(found), is_last_known, missed, missed_until_ms)
+
+
+def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
+    """The moments of an interval schedule between two times. Listing them could take minutes."""
+    if timing.every_ms is None:
+        return range(0)
+    if timing.ends_at_ms is not None:
+        until_ms = min(until_ms, timing.ends_at_ms)
+    first_ms = next(moments(timing, after_ms=after_ms), until_ms)
+    return range(first_ms, until_ms, timing.every_ms)
 
 
 def _compare(schedule: Unplanned, now_ms: int) -> _Work:
