@@ -111,7 +111,9 @@ class FlowControl:
             return
         waiter.attach(gates, self.now_ms)
         for gate, _ in (*former, *gates):
-            self.settle(gate)
+            # A timer that is due must still open the gate for the other waiters.
+            if gate.timer is None or gate.timer[0] > self.now_ms:
+                self.settle(gate)
 
     def shared_gates(self, namespace: str, limits: Limits) -> Gates:
         """The gates of those *limits* that all tenants share."""

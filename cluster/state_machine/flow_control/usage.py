@@ -67,7 +67,8 @@ def _show(state: State, waiter: Waiter) -> None:
     """In the next match, include the tasks that waited for a gate."""
     groups = state.groups
     if isinstance(waiter, QueuePartition):
-        groups.look_again(group for group in waiter.groups if group.available.first is not None)
+        if waiter.count:  # Snapshots omit empty partitions, so these must have no effect.
+            groups.look_again(each for each in waiter.groups if each.available.first is not None)
         return
     assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have gates"
     groups.look_at(waiter.offered_in())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import random
 import secrets
-import socket
 import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -26,12 +25,7 @@ from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 from tests.cluster.raft.stands import MakeStand, Stand
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+from tests.ports import next_port
 
 
 class Member:
@@ -118,7 +112,7 @@ class Group:
 
     def __init__(self, size: int, data: Path) -> None:
         self.security: dict[str, Security] = {}
-        self.addresses = {f"node{n}": f"127.0.0.1:{free_port()}" for n in range(1, size + 1)}
+        self.addresses = {f"node{n}": f"127.0.0.1:{next_port()}" for n in range(1, size + 1)}
         self.data = data
         self.members: dict[str, Member] = {}
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
@@ -75,6 +75,7 @@ def test_the_log_fills_the_memory(replayed):
 @pytest.mark.slow
 @settings(max_examples=max(1, EXAMPLES // 10), deadline=None)
 @given(seed=st.integers(0, 2**32), units=st.sampled_from([1, 2, 5, 1_000]))
+@example(seed=2568, units=2)  # A rate opens for a queue partition that has no tasks.
 def test_a_copy_taken_after_any_entry_goes_on_as_the_machine_does(seed, units):
     with pytest.MonkeyPatch.context() as patch:
         # A low limit leaves much work for the next entry.

@@ -37,7 +37,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
 from quorate.cluster.state_machine.queries import (
     Count,
     GetOperation,
@@ -151,10 +151,14 @@ class Clients(RuleBasedStateMachine):
         worker = pick(self.reference.workers, some)
         type_ = next(iter(worker.types), "t")
         self.do(Offer(worker.id, worker.epoch + 1, 2, is_standing=True, ahead=((type_, ahead),)))
+        policy = Policy(backoff=Backoff(jitter_thousandths=0))  # The reference has no jitter.
         ids = [f"{self.index}-ahead-{number}" for number in range(5)]
         self.do(
             Submit(
-                tuple(NewTask.of(each, type_, b"", "json", queue=worker.queues[0]) for each in ids)
+                tuple(
+                    NewTask.of(each, type_, b"", "json", queue=worker.queues[0], policy=policy)
+                    for each in ids
+                )
             )
         )
         results = [(task.new.id, token, b"r") for token, task in worker.held.items()][:count]

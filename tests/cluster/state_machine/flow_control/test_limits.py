@@ -311,3 +311,14 @@ def test_a_corrected_rate_of_a_queue_applies_to_tasks_that_wait_already(driver):
 
     driver.after(6_000)
     assert driver.running() == ["a", "b"]
+
+
+def test_a_task_that_arrives_when_a_rate_opens_does_not_keep_it_closed(driver):
+    driver.limit("api", rate=Rate(1, 1_000))
+    driver.submit("a", "b", limits=API)
+    driver.worker(slots=9, types=("t",))
+    driver.cluster_ms += 1_000
+
+    driver.submit("c", type="other", limits=API)
+
+    assert driver.running() == ["a", "b"]
