@@ -231,6 +231,7 @@ class Schedules:
         """Record that a task of a schedule was submitted or is retried."""
         key = _key_of(task)
         self.open_tasks.setdefault(key, {})[task.id] = None
+        self._refresh_queued(key)
 
     def task_ended(self, task: Task) -> None:
         """Record that a task of a schedule has ended. A queued moment may then become due."""
@@ -240,6 +241,10 @@ class Schedules:
         if tasks:
             return
         del self.open_tasks[key]
+        self._refresh_queued(key)
+
+    def _refresh_queued(self, key: ScheduleKey) -> None:
+        """Update the timer of a schedule that waits until its earlier tasks have ended."""
         schedule = self.by_key.get(key)
         if schedule is not None and schedule.queued_ms is not None:
             self.refresh(schedule)
