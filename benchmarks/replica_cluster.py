@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import itertools
 import shutil
-import socket
 import tempfile
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 from benchmarks.control import OperationFailed, Process
 from quorate.chaos.lab.tcp_proxy import HOST, Relay
+from quorate.node.local.ports import reserved_ports
 
 ROOT = Path(__file__).resolve().parent.parent
 DATA = ROOT / "data"  # This directory is on the repository's disk, and git ignores it.
 NODES = ("node1", "node2", "node3")
 READY_SECONDS = 30.0
 _POLL_SECONDS = 0.005
+_FIRST_PORT = 10_000
 
 _prefixes = itertools.count(1)
+_reservations = ExitStack()
+atexit.register(_reservations.close)
 
 
 def next_prefix() -> int:
@@ -175,11 +179,8 @@ async def acknowledged(process: Process, *, timeout_seconds: float = 10.0) -> fl
 
 
 def free_ports(count: int) -> list[int]:
-    """Return *count* ports that are free at the moment."""
-    probes = [socket.socket() for _ in range(count)]
-    for probe in probes:
-        probe.bind((HOST, 0))
-    ports = [probe.getsockname()[1] for probe in probes]
-    for probe in probes:
-        probe.close()
-    return ports
+    """Return *count* free ports that no other benchmark gets while this process runs.
+
+    The ports are below the range that the kernel assigns to other sockets.
+    """
+    return list(itertools.islice(reserved_ports(_FIRST_PORT, _reservations), count))

@@ -55,8 +55,8 @@ def reserve_places(
     Raises:
         ConfigurationError: there are too few free ports.
     """
-    http_ports = list(itertools.islice(_reserved(http_port, until), nodes))
-    raft_ports = list(itertools.islice(_reserved(raft_port, until), nodes))
+    http_ports = list(itertools.islice(reserved_ports(http_port, until), nodes))
+    raft_ports = list(itertools.islice(reserved_ports(raft_port, until), nodes))
     if len(http_ports) < nodes or len(raft_ports) < nodes:
         raise ConfigurationError(f"too few free ports for {nodes} nodes: choose a lower first port")
     return {
@@ -65,7 +65,8 @@ def reserve_places(
     }
 
 
-def _reserved(first: int, until: ExitStack) -> Iterator[int]:
+def reserved_ports(first: int, until: ExitStack) -> Iterator[int]:
+    """Yield the free ports from *first* up, and reserve each until *until* is closed."""
     for port in free_ports(HOST, first):
         reservation = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         try:

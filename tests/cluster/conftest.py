@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 import threading
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -20,14 +19,9 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.queries import Count
+from tests.ports import next_port
 
 T = TypeVar("T")
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def a_task(task_id: str | None = None) -> Submit:
@@ -70,7 +64,7 @@ class SlowDisk(RealHost):
 
 class Cluster:
     def __init__(self, size: int, data: Path, options: dict[str, Any]) -> None:
-        self.addresses = {f"node{n}": f"127.0.0.1:{free_port()}" for n in range(1, size + 1)}
+        self.addresses = {f"node{n}": f"127.0.0.1:{next_port()}" for n in range(1, size + 1)}
         self.data = data
         self.options = options
         self.replicas: dict[str, Replica] = {}

@@ -12,8 +12,9 @@ from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.queries import Count
 from quorate.node.local.cluster import wait_until
-from tests.cluster.conftest import Cluster, MakeCluster, a_task, free_port
+from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.cluster.test_overload import SlowDisk
+from tests.ports import next_port
 
 
 def member_ids(cluster: Cluster, node_id: str) -> list[str]:
@@ -47,7 +48,7 @@ async def test_a_new_member_catches_up_and_counts(cluster: MakeCluster) -> None:
     nodes = await cluster(3)
     for _ in range(30):
         await nodes.follower().propose(a_task())
-    nodes.addresses["node4"] = f"127.0.0.1:{free_port()}"
+    nodes.addresses["node4"] = f"127.0.0.1:{next_port()}"
     joined = await nodes.start("node4")
 
     await nodes.follower().add_member("node4", nodes.addresses["node4"])
@@ -61,7 +62,7 @@ async def test_a_new_member_catches_up_and_counts(cluster: MakeCluster) -> None:
 async def test_who_never_comes_is_let_go_by_a_removal(cluster: MakeCluster) -> None:
     nodes = await cluster(3)
     follower = nodes.follower()
-    adding = asyncio.create_task(follower.add_member("node4", f"127.0.0.1:{free_port()}"))
+    adding = asyncio.create_task(follower.add_member("node4", f"127.0.0.1:{next_port()}"))
 
     async with asyncio.timeout(10):
         while True:

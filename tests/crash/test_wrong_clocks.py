@@ -32,7 +32,7 @@ async def cluster(calendars, tmp_path, free_port):
         data=tmp_path / "data",
         workers=1,
         http_port=free_port,
-        raft_port=free_port + 10,
+        raft_port=free_port + 5,
         node_program=(wrong_clock_node.__name__, str(calendars)),
     )
     async with LocalCluster(settings) as cluster:

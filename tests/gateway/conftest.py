@@ -5,7 +5,6 @@ The tests of a module use their own ids, and their own queues if they have worke
 
 from __future__ import annotations
 
-import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -21,25 +20,13 @@ from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-    return port
-
-
-@pytest.fixture
-def free_port() -> int:
-    """A port that is free now."""
-    return _free_port()
+from tests.ports import next_port
 
 
 @pytest.fixture
 def minority(tmp_path: Path) -> ReplicaSettings:
     """One of three nodes. The others do not run, so it never has a quorum."""
-    members = {f"node{n}": f"127.0.0.1:{_free_port()}" for n in (1, 2, 3)}
+    members = {f"node{n}": f"127.0.0.1:{next_port()}" for n in (1, 2, 3)}
     return ReplicaSettings(
         node_id="node1", members=members, data=tmp_path / "data", http="127.0.0.1:5000"
     )
@@ -50,7 +37,7 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
     """The only node of a cluster, which is a majority by itself."""
     settings = ReplicaSettings(
         node_id="node1",
-        members={"node1": f"127.0.0.1:{_free_port()}"},
+        members={"node1": f"127.0.0.1:{next_port()}"},
         data=tmp_path_factory.mktemp("node1") / "data",
         http="127.0.0.1:5000",
     )

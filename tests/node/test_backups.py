@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import urllib.request
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -20,10 +19,8 @@ from tests.conftest import CommandLine
 
 
 @pytest.fixture
-async def replica(tmp_path: Path) -> AsyncIterator[Replica]:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        raft = f"127.0.0.1:{probe.getsockname()[1]}"
+async def replica(tmp_path: Path, free_port: int) -> AsyncIterator[Replica]:
+    raft = f"127.0.0.1:{free_port}"
     settings = ReplicaSettings(
         node_id="node1", members={"node1": raft}, data=tmp_path / "data", http="127.0.0.1:5000"
     )

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 
 from quorate.chaos.lab.tcp_proxy import HOST, Direction, Relay
+from tests.ports import next_port
 
 
 class Stream(NamedTuple):
@@ -58,7 +59,7 @@ async def target() -> AsyncIterator[Target]:
 
 @pytest.fixture
 async def relay(target: Target) -> AsyncIterator[Relay]:
-    made = await Relay.start(await target.start())
+    made = await Relay.start(await target.start(), port=next_port())
     yield made
     await made.stop()
 

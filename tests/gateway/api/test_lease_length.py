@@ -16,7 +16,8 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import recovery
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Timeline
-from tests.gateway.conftest import _free_port, serve_replica
+from tests.gateway.conftest import serve_replica
+from tests.ports import next_port
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -31,7 +32,7 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
     """
     settings = ReplicaSettings(
         node_id="node1",
-        members={"node1": f"127.0.0.1:{_free_port()}"},
+        members={"node1": f"127.0.0.1:{next_port()}"},
         data=tmp_path_factory.mktemp("node1") / "data",
         http="127.0.0.1:5000",
         lease_seconds=LEASE_SECONDS,

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import socket
 from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any
@@ -26,12 +24,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def urls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[list[str]]:
     """The URLs of the three gateways. The leader's is the first."""
-    with contextlib.ExitStack() as held:
-        probes = [held.enter_context(socket.socket()) for _ in range(3)]
-        for probe in probes:
-            probe.bind(("127.0.0.1", 0))
-        addresses = [f"127.0.0.1:{probe.getsockname()[1]}" for probe in probes]
-    members = {f"node{n}": address for n, address in enumerate(addresses, start=1)}
+    members = {f"node{n}": f"127.0.0.1:{next_port()}" for n in (1, 2, 3)}
     directory = tmp_path_factory.mktemp("nodes")
     ports = {id_: next_port() for id_ in members}
     by_id = {id_: f"http://127.0.0.1:{port}" for id_, port in ports.items()}
