@@ -32,7 +32,7 @@ from quorate.gateway.schema import positions
 EVENTS_PATIENCE_SECONDS = 300.0  # The event stream must survive times when no node is up.
 SEEN_SECONDS = 60.0  # Default time to wait for an event.
 SESSIONS_SECONDS = 0.5  # How often the workers' session ids are read.
-PAGE_SECONDS = 5.0  # Time limit for a page that a node sends without asking other nodes.
+PAGE_SECONDS = 5.0  # Timeout for a GET request that a node answers from its own state.
 
 
 class Told(NamedTuple):
@@ -40,7 +40,7 @@ class Told(NamedTuple):
 
     at: float
     text: str
-    is_detail: bool = False  # Whether a reader can follow the run without this line.
+    is_detail: bool = False  # True if a reader can skip this line and still follow the run.
 
 
 class Expectation(NamedTuple):

@@ -236,7 +236,7 @@ class FaultInjector(TestCluster):
             self._note(name, target, injected, bites)
 
     def _ended(self, *names: str) -> Callable[[], Coroutine[Any, Any, int]]:
-        """Return a function that counts these processes if all have ended, and else returns 0."""
+        """Return a function that gives `len(names)` if all these processes have exited, else 0."""
 
         async def count() -> int:
             ended = sum(map(self.target.has_ended, names))

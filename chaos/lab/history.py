@@ -127,7 +127,7 @@ def _invoked(row: Row) -> float:
 
 
 FOREVER = float("inf")
-PAUSE_SECONDS = 0.5  # A client that tries again after a longer pause begins a new attempt.
+PAUSE_SECONDS = 0.5  # A longer pause between requests counts as idle time, not as an outage.
 
 
 class Gap(NamedTuple):
@@ -192,7 +192,7 @@ def outage(rows: Iterable[Row], since: float) -> float:
 
 
 def duration(seconds: float) -> str:
-    """Write the result of `outage` as text."""
+    """Format a duration that `outage` returned."""
     return f"{seconds:.2f} s" if seconds < FOREVER else "never during the run"
 
 

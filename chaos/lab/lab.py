@@ -1,4 +1,4 @@
-"""The lab: a cluster with client traffic, and faults that are undone.
+"""`Lab` runs a test cluster, sends it client traffic, and injects temporary faults.
 
 Experiments use only this module's `Lab`, so they run on every target. Every fault is undone when
 its context ends, also after an error. Builds on `cluster.py` and `faults.py`.
@@ -37,7 +37,7 @@ _DRAIN, _MARKER = "drain", "marker"  # The lab's own clients; their requests are
 
 @dataclass
 class Lab(FaultInjector):
-    """Everything that an experiment works with."""
+    """The API that experiments use to send traffic, inject faults and observe the cluster."""
 
     final: dict[str, str | None] | None = None  # Status of each task; None before it is read.
     markers: set[str] = field(default_factory=set)  # The lab's own tasks, which are not evidence.

@@ -147,7 +147,7 @@ class Observer:
         """
         await self.until("a node leads", lambda views: leader_of(views, among) is not None)
         name = leader_of(self.newest, among)
-        assert name is not None, "no other task ran since the leader was found"
+        assert name is not None, "the views cannot have changed since `until` found a leader"
         return name
 
     async def _watch(self, name: str, url: str) -> None:

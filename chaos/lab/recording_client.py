@@ -45,7 +45,7 @@ class Process:
     index: int = 0
 
     def retire(self) -> None:
-        """Continue as a new process that has seen nothing."""
+        """Start a new client session: take a new name, and forget the last log index seen."""
         self.name, self.index = successor(self.name), 0
 
 

@@ -1,4 +1,4 @@
-"""Run an experiment: start the cluster, run the method, heal, and check."""
+"""Run an experiment: start the cluster, run its steps, undo the faults, and check the results."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Place(NamedTuple):
 
     @classmethod
     def of(cls, target: str, http_port: int) -> Place:
-        """Return a place with this HTTP port. Both ports are moved by the same offset."""
+        """Return a `Place` with this HTTP port, and a Raft port shifted by the same amount."""
         usual = cls()
         return cls(target, http_port, usual.raft_port + http_port - usual.http_port)
 

@@ -1,4 +1,4 @@
-"""The setting of an experiment: the size of the cluster, its speed and its defects. Plain data."""
+"""The parameters of an experiment, as plain data: cluster size, timing and deliberate defects."""
 
 from __future__ import annotations
 

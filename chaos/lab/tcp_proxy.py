@@ -40,7 +40,7 @@ class Direction(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """The fault on one direction; by default there is none."""
+    """How a relay disrupts traffic in one direction. The default values disrupt nothing."""
 
     is_dropping: bool = False
     delay_seconds: float = 0.0
@@ -206,7 +206,7 @@ class _Stream:
                 await changed.wait()
 
     async def wait_passable(self, since: float) -> None:
-        """Wait until the fault lets data pass that arrived at the time *since*."""
+        """Wait until the current fault allows forwarding the data that arrived at *since*."""
         loop = asyncio.get_running_loop()
         while True:
             wait = since + self.fault.delay_seconds - loop.time()
@@ -320,7 +320,7 @@ class _Pump:
                 await self._wait_moved()
 
     async def give(self, writer: asyncio.StreamWriter) -> None:
-        """Forward what is held, in order, until the end of the stream.
+        """Forward the buffered data in order, until the end of the stream.
 
         Raises:
             OSError: the receiver is gone, or the sender reset the connection.

@@ -43,10 +43,10 @@ def worker_runs(
 
 
 def _without_delays(arrivals: list[tuple[float, Event]]) -> list[tuple[float, Event]]:
-    """The events with the times at which they happened. A node that is cut off sends them late.
+    """Replace the arrival time of each event with an estimate of when it happened.
 
-    Within a term, cluster time runs as fast as the experiment's clock. The event that arrived most
-    quickly shows the difference between the two clocks.
+    Events arrive late if their node was cut off. Within a term, cluster time and the experiment's
+    clock differ by a constant offset. This offset is estimated from the event with the least delay.
     """
     offsets: dict[int, float] = {}
     for at, event in arrivals:

@@ -31,7 +31,8 @@ class NetworkLinks:
         self._network = network
         self._containers = containers  # Container ids by node; may include workers.
         self._nodes = nodes
-        self._conditions: dict[NetworkLink, Condition] = {}  # Set since the last `mend`.
+        # The link conditions that were set since the last call of `mend`.
+        self._conditions: dict[NetworkLink, Condition] = {}
         self._counted: dict[str, int] = {}  # Packets since the last `mend`, by node.
         self._queued: dict[str, int] = {}  # The last reading of each node's queue counters.
         self._turn = asyncio.Lock()  # Held while links change or nodes stop.
@@ -90,13 +91,14 @@ class NetworkLinks:
     async def _impose(self, nodes: Iterable[str]) -> None:
         """Apply the conditions in the network namespaces of *nodes*."""
         addresses = await self._addresses()
-        # A disconnected node has no address. When it returns, `come_back` sets its rules.
+        # A disconnected node has no address. `come_back` sets its firewall rules when it returns.
         there = [node for node in nodes if node in addresses]
         done = await asyncio.gather(
             *(self._impose_on(node, addresses) for node in there), return_exceptions=True
         )
         for node, outcome in zip(there, done, strict=True):
-            # Ignore the error if the node has ended meanwhile: `come_back` will set its rules.
+            # Ignore the error if the node has exited meanwhile. `come_back` will set its firewall
+            # rules when it restarts.
             if outcome is not None and await self._is_there(node):
                 raise outcome
 

@@ -36,7 +36,8 @@ class LocalTarget(Impairing):
     def __init__(self, settings: LocalSettings, listener: Listener | None = None) -> None:
         self.cluster = LocalCluster(settings, listener)
         self._relays: dict[NetworkLink, Relay] = {}  # By (node that connects, node that accepts).
-        self._conditions: dict[NetworkLink, Condition] = {}  # Set since the last `mend`.
+        # The link conditions that were set since the last call of `mend`.
+        self._conditions: dict[NetworkLink, Condition] = {}
         self._disconnected: set[str] = set()
         self._frozen: set[str] = set()
         self._counted: dict[Relay, int] = {}  # Each relay's counter at the last `mend`.
@@ -187,7 +188,8 @@ class LocalTarget(Impairing):
     def _impose(self) -> None:
         """Set the faults of every relay from the conditions of its links.
 
-        Either of two nodes may have opened their connection, so a link uses the relays of both.
+        Each pair of nodes has two relays, because either node may open the connection. A link's
+        condition is applied to both.
         """
         for (dialler, dialled), relay in self._relays.items():
             there = self._condition(dialler, dialled)
@@ -222,7 +224,7 @@ class LocalTarget(Impairing):
     def _has_thawed(self, name: str) -> None:
         if name in self._frozen:
             self._frozen.discard(name)
-            assert self._journal is not None, "it was frozen after the start"
+            assert self._journal is not None, "a process can be frozen only after `start`"
             self._journal.forget(_FROZEN + name)
 
 

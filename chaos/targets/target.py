@@ -23,7 +23,7 @@ class Unsupported(ConfigurationError):
 
 
 class BeyondKernel(Unsupported):
-    """The host's kernel does not support this, so the user's setup is not at fault."""
+    """The host's kernel lacks a required feature. This is not a mistake in the user's setup."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
