@@ -17,8 +17,8 @@ from hypothesis import HealthCheck, settings
 
 from quorate.cluster import compiled
 
-# Tests use the sources in their own process, because they may replace functions and measure
-# coverage. Processes that tests start use the installed form, as users do.
+# The test process imports the Python sources instead of the compiled modules, so that tests can
+# patch functions and measure coverage. Subprocesses use whichever form is installed, as users do.
 # `tests/cluster/state_machine` runs with both forms.
 if os.environ.get("QUORATE_TEST_COMPILED"):
     assert compiled.is_compiled(), "nothing was compiled of these sources"
@@ -36,7 +36,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # `nohup` does the same with SIGHUP.
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
-# Thirty examples for each property, or a hundred where somebody asks for more random histories.
+# Hypothesis tries 30 examples for each property, or 100 if QUORATE_TEST_EXAMPLES is set.
 EXAMPLES = 100 if "QUORATE_TEST_EXAMPLES" in os.environ else 30
 settings.register_profile(
     "quorate",

@@ -42,7 +42,7 @@ class Peer:
         self.worker_id = session["worker_id"]
 
     async def offer(self, epoch: int, slots: int, **members: object) -> None:
-        """Offer slots for all later tasks."""
+        """Tell the node to keep *slots* slots of this worker filled with tasks."""
         await self.call("offer", id=self.worker_id, epoch=epoch, slots=slots, **members)
 
     async def hear(self, kind: str) -> Any:

@@ -38,7 +38,7 @@ class Connection:
         )
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request, and return the response's object; an error response is raised."""
+        """Send a request and return its JSON response. Raise an exception for an error status."""
         content = None if body is None else json.dumps(body).encode()
         headers = {"Content-Type": "application/json"} if content else {}
         self._http.request(method, path, body=content, headers=headers)

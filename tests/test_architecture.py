@@ -93,7 +93,7 @@ def source() -> tuple[Module, ...]:
 
 @pytest.fixture(scope="module", autouse=True)
 def _free_source() -> Iterator[None]:
-    """Otherwise, garbage collections during other tests would visit every syntax node."""
+    """Free the parsed sources afterwards, so that later garbage collections need not scan them."""
     yield
     source.cache_clear()
 

@@ -34,7 +34,7 @@ async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
                 acknowledged.append((await client.submit("echo", len(acknowledged))).id)
 
         load = [asyncio.create_task(submit()) for _ in range(8)]
-        while len(acknowledged) < 500:  # noqa: ASYNC110 - The load itself is what counts.
+        while len(acknowledged) < 500:  # noqa: ASYNC110 - There is no event to wait for.
             await asyncio.sleep(0.01)
         before = tuple(acknowledged)
         await client.backup(tmp_path / "backup")

@@ -1,4 +1,4 @@
-"""All parts on real processes: each acknowledged task completes once, whichever process dies."""
+"""End-to-end tests: each acknowledged task completes once, whichever real process dies."""
 
 from __future__ import annotations
 

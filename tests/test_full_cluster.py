@@ -35,9 +35,9 @@ WORKERS = 4
 SLOTS = 16
 SEED = 1
 
-# How much more memory than an idle node one node may use: the tasks, 15 % for inaccurate estimates,
-# the log (at most half of its size since the last snapshot, and the entries kept before it), and
-# open requests.
+# How much a node's memory may grow from its idle size. The limit covers the tasks, with a 15 %
+# margin for inaccurate estimates. It also covers the log since the last snapshot, the entries kept
+# from before that snapshot, and open requests.
 GROWTH_BYTES_MAX = round(1.15 * MEMORY_BYTES_MAX) + max(SNAPSHOT_BYTES, MEMORY_BYTES_MAX // 2)
 GROWTH_BYTES_MAX += (16 + 32) * MIB
 

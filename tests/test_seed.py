@@ -48,7 +48,7 @@ def curl(small_cluster: list[str]) -> Curl:
 
 
 def submitted(curl: Curl, kind: str, data: object, **fields: object) -> str:
-    """Submit, and return the id from the field that the first clients read."""
+    """Submit a task, and return its id from the field that clients of the first version read."""
     body = json.dumps({"type": kind, "data": data, **fields})
     answer = curl(
         "curl -X POST http://localhost:5000/tasks -H 'Content-Type: application/json'"

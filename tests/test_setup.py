@@ -1,4 +1,4 @@
-"""The first minute: `make` is quick, and says clearly what the host lacks."""
+"""First-time setup: `make` is quick, and says clearly what is missing on the host."""
 
 from __future__ import annotations
 

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 DEPLOY = Path(__file__).resolve().parents[1] / "deploy"
-# Ten times the exposure level that `systemd-analyze security` may find, from 0 (best) to 100.
-# Handlers need more than a node does.
+# The highest exposure level that `systemd-analyze security` may report for each unit, multiplied by
+# ten (0 is best, 100 is worst). A worker needs more privileges than a node, because it runs
+# handlers.
 EXPOSURES = {"quorate-node.service": 20, "quorate-worker.service": 55}
 
 

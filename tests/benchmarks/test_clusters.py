@@ -1,4 +1,4 @@
-"""The benchmarks that run whole clusters report every key. The measured values are not checked."""
+"""The benchmarks that run whole clusters report all their metrics. The values are not checked."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_every_key_is_measured(arguments: tuple[str, ...], keys: set[str]) -> No
         check=False,
     )
 
-    assert done.returncode in {0, 1}, done.stderr  # Short runs miss their targets.
+    assert done.returncode in {0, 1}, done.stderr  # A short run may miss its speed targets.
     results = json.loads(done.stdout)
     assert set(results) == keys
     assert all(result["bar"] > 0 for result in results.values())

@@ -1,4 +1,4 @@
-"""The benchmark of the state machine reports every key. The measured values are not checked."""
+"""The state machine benchmark reports all its metrics. Their values are not checked."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_every_key_is_measured() -> None:
         check=False,
     )
 
-    assert done.returncode in {0, 1}, done.stderr  # Short runs miss their targets.
+    assert done.returncode in {0, 1}, done.stderr  # A short run may miss its speed targets.
     results = json.loads(done.stdout)["results"]["machine"]
     assert set(results) == KEYS
     assert all(result["value"] > 0 for result in results.values())

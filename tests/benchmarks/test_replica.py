@@ -1,4 +1,4 @@
-"""The benchmark of the replica reports every key. The measured values are not checked."""
+"""The replica benchmark reports all its metrics. Their values are not checked."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SCRIPT = Path(__file__).resolve().parents[2] / "benchmarks" / "replica.py"
 
 
 def run(*options: str) -> subprocess.CompletedProcess[str]:
-    """Run the benchmark with the least effort."""
+    """Run the benchmark in its quick mode."""
     return subprocess.run(
         [sys.executable, str(SCRIPT), "--json", "--quick", *options],
         capture_output=True,
@@ -26,7 +26,7 @@ def run(*options: str) -> subprocess.CompletedProcess[str]:
 def results_of(*options: str) -> dict[str, dict[str, float]]:
     """Run the benchmark and return its results, by key."""
     done = run(*options)
-    assert done.returncode in {0, 1}, done.stderr  # Short runs miss their targets.
+    assert done.returncode in {0, 1}, done.stderr  # A short run may miss its speed targets.
     (results,) = json.loads(done.stdout)["results"].values()
     return results
 

@@ -1,4 +1,4 @@
-"""The benchmark of whole tasks reports every key. The measured values are not checked."""
+"""The end-to-end task benchmark reports all its metrics. Their values are not checked."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PROCESSES = {"leader", "follower", "worker", "client"}
 
 
 def run(*options: str) -> subprocess.CompletedProcess[str]:
-    """Run the benchmark with the least effort."""
+    """Run the benchmark in its quick mode."""
     return subprocess.run(
         [sys.executable, str(SCRIPT), "--json", "--quick", *options],
         capture_output=True,
@@ -24,7 +24,7 @@ def run(*options: str) -> subprocess.CompletedProcess[str]:
 
 def test_every_key_is_measured_and_stands_beside_its_bar() -> None:
     done = run()
-    assert done.returncode in {0, 1}, done.stderr  # Short runs miss their targets.
+    assert done.returncode in {0, 1}, done.stderr  # A short run may miss its speed targets.
     report = json.loads(done.stdout)
     results = report["results"]
 

@@ -1,4 +1,4 @@
-"""Sample records for reports: a run that held, a broken run, and one with hostile text."""
+"""Sample records for reports: a run that passed, one that failed, and one with hostile text."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ HOSTILE = (
 def row(
     at: float, node: str, type_: Type = Type.OK, *, took: float = 0.01, f: str = "submit"
 ) -> Row:
-    """A request of a client. Without a known outcome, there was no reply."""
+    """A history row for one request. If its outcome is unknown, the row has no reply time."""
     returned = float("inf") if type_ is Type.INFO else at + took
     value = {"id": "a"} if type_ is Type.OK else "no_quorum"
     return Row("client1", f, {"id": "a", "node": node}, "r", at, returned, type_, value, node, 7)

@@ -1,8 +1,9 @@
-"""The checkers find planted bugs of the simulation from the evidence of a run.
+"""The checkers detect the simulation's planted bugs using only what a run records.
 
-The judge of the simulation can look into the nodes. The checkers get only what a run of real
-processes leaves: requests, events, logs and views. The same run without the bug must not be called
-broken. No client purges queues in these runs, because the removed tasks would count as lost.
+The simulation's own `Judge` can inspect the internal state of nodes. The checkers get only what
+real processes would provide: requests, events, logs and each node's view of the cluster. They must
+report no violation for the same run without the bug. No client purges queues in these runs, because
+the removed tasks would count as lost.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ pytestmark = pytest.mark.slow
 
 KNOWN = {checker.name: checker for checker in CHECKERS}
 
-# The checker that finds each bug. The number of seeds that this takes changes with the behaviour of
-# the nodes.
+# `CAUGHT` pairs each bug with the checker that finds it. Changes to the nodes' behaviour can change
+# how many seeds are needed to find a bug.
 SEEDS_MAX = 30  # Bugs that need more seeds are not in this list.
 CAUGHT = (
     ("apply-beyond-durable", "total queue"),
@@ -41,7 +42,8 @@ CAUGHT = (
     ("vote-for-anyone", "replicas"),
 )
 
-# Bugs that the judge finds but no checker can find from the same run, each with the reason.
+# The simulation's `Judge` finds the bugs below, but no checker can detect them in the same run.
+# Each bug is listed with the reason.
 _NOT_YET = "something acknowledged could be lost from then on; in this run nothing was"
 _SLOW = "it costs time and elections, and no answer is wrong"
 _TWICE = "the second copy of a command finds its task there, and does nothing"

@@ -1,7 +1,7 @@
-"""Every experiment holds on local processes, and is broken with `--break`.
+"""Every experiment passes on local processes, and fails with `--break`.
 
-They take a quarter of an hour: `QUORATE_TEST_EXPERIMENTS=1` runs them. CI runs some of them with
-every change.
+These tests take a quarter of an hour, so they run only with `QUORATE_TEST_EXPERIMENTS=1`. CI runs
+some of them with every change.
 """
 
 from __future__ import annotations

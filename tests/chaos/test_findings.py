@@ -1,4 +1,4 @@
-"""The findings count acknowledged tasks correctly, and name them first."""
+"""A run's findings count the lost acknowledged tasks correctly, and report them first."""
 
 from __future__ import annotations
 
@@ -99,12 +99,13 @@ def test_a_run_in_which_all_held_says_what_was_acknowledged() -> None:
 
 async def _lose_everything_and_a_node(lab: Lab) -> None:
     async with lab.traffic(clients=12, pause=0.0):
-        # So many writes that the first buffers of the log are on disk, but not the last one.
+        # Write enough that the log's first buffers are flushed to disk, but its last one is not.
         while sum(row.f == "submit" and row.type is Type.OK for row in lab.recorder.rows) < 400:
             await lab.observer.look()
         async with lab.all_killed():
             pass
-    # The other nodes wait for all reports, because one node may have the lost entries.
+    # Before an election, the nodes wait to hear from every member, because any member may still
+    # have the lost entries.
     await lab.observer.until(
         "a node leads",
         lambda views: any(view is not None and view.role == "leader" for view in views.values()),

@@ -74,7 +74,7 @@ async def status(replica: Replica, task_id: str) -> TaskStatus:
 
 
 async def until(replica: Replica, holds: Callable[[], bool]) -> None:
-    """Write until *holds* is true. Decisions of the leader itself cause no events to wait for."""
+    """Submit tasks until *holds* is true. The leader's own decisions emit no event to wait for."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         while not holds():
             await replica.propose(a_task())

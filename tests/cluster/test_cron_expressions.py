@@ -1,7 +1,7 @@
-"""Moments of cron expressions, compared with a second implementation.
+"""Compare the due times of cron expressions with those from a second implementation.
 
-It walks through the half-hours that the clocks of a time zone show, one after the other, and
-applies the rules of docs/schedules.md to each. It shares no code with cronsim.
+The second implementation steps through a time zone's local time in half-hours, and applies the
+rules of docs/schedules.md to each half-hour. It shares no code with cronsim.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from quorate.cluster.schedule_times import check_cron, moments
 from quorate.cluster.state_machine.schedules.records import Timing
 
 FIRST = datetime.fromisoformat("2027-01-01")
-LAST = datetime.fromisoformat("2029-01-01")  # So there is a 29 February.
+LAST = datetime.fromisoformat("2029-01-01")  # The period includes a leap day.
 HALF_HOUR = timedelta(minutes=30)
 MINUTE_MS = 60_000
-COMPARED_MAX = 10  # Moments after each start.
+COMPARED_MAX = 10  # How many due times are compared after each start time.
 
 ZONES = [
     "Asia/Tokyo",  # without daylight saving
     "Europe/Berlin",
-    "America/Santiago",  # southern, and the hour after midnight is skipped or repeated
+    "America/Santiago",  # southern hemisphere: skips or repeats the hour after midnight
     "America/St_Johns",  # three and a half hours behind UTC
     "Australia/Lord_Howe",  # the clock changes by half an hour
 ]
@@ -106,7 +106,7 @@ EXPRESSIONS = [
     "0 0 29 feb *",
     "0 0 30 4,6,9,11 *",
     "59 23 31 12 *",
-    # A day and a weekday.
+    # Both a day of the month and a day of the week.
     "0 0 13 * 5",
     "0 9 1-7 * mon",
     "0 0 1,15 * 3",
@@ -123,7 +123,7 @@ EXPRESSIONS = [
     "5,55 0 */6 * * *",
     "0 0 9 * * mon-fri",
     "59 59 23 L * *",
-    # Names for the whole, and unusual spacing.
+    # Aliases such as `@hourly`, and unusual spacing.
     "@hourly",
     "@daily",
     "@midnight",
@@ -141,7 +141,7 @@ class HalfHour(NamedTuple):
     minute: int  # counted from 1970
     shown: datetime
     is_repeated: bool
-    skipped: list[datetime]  # the half-hours that the clock left out just before
+    skipped: list[datetime]  # The half-hours that a clock change skipped just before this one.
 
     @property
     def ends_ms(self) -> int:
@@ -155,7 +155,8 @@ class Expression(NamedTuple):
     months: frozenset[int]
     day: str
     weekday: str
-    runs_by_the_clock: bool  # in both of two repeated hours, and never for a skipped one
+    # If true, the schedule runs twice in a repeated hour, and not at all for a skipped hour.
+    runs_by_the_clock: bool
 
     def matches(self, day: date) -> bool:
         if day.month not in self.months:
@@ -196,7 +197,7 @@ def read(expression: str) -> Expression:
 
 @cache
 def numbers(field: str, low: int, high: int) -> frozenset[int]:
-    """All numbers that a field without `L` and `#` names."""
+    """All numbers that a cron field matches. The field must not contain `L` or `#`."""
     found: set[int] = set()
     for part in field.split(","):
         span, _, step = part.partition("/")
@@ -241,7 +242,7 @@ def matches_weekday(field: str, day: date) -> bool:
 
 @cache
 def clock(zone: str) -> list[HalfHour]:
-    """What clocks show in two years."""
+    """Every half-hour from `FIRST` to `LAST`, with its local time in *zone*."""
     place = ZoneInfo(zone)
     minute = int(FIRST.replace(tzinfo=place).timestamp()) // 60
     found: list[HalfHour] = []
@@ -272,7 +273,7 @@ def matching_days(expression: str) -> frozenset[date]:
 
 
 def walk(expression: str, zone: str, after_ms: int) -> Iterator[int]:
-    """The moments after *after_ms*, by looking at every half-hour of the days that match."""
+    """Yield the due times after *after_ms*, by checking every half-hour of each matching day."""
     fields = read(expression)
     matching = matching_days(expression)
     for day, half_hours in days(zone).items():
@@ -312,7 +313,7 @@ def changes(zone: str) -> list[list[int]]:
 
 
 def starts(zone: str, seed: str) -> list[int]:
-    """The beginning, some time near a change of the clock in each direction, and any other."""
+    """Start times to test: the earliest, one near each kind of clock change, and a random one."""
     chance = random.Random(seed)
     half_hours = clock(zone)
     near = [chance.choice(found) + chance.randrange(-180, 90) for found in changes(zone)]

@@ -1,4 +1,4 @@
-"""Pages of the log for people, from real nodes: applied entries in order, with limited size."""
+"""Reading the log of real nodes page by page. A page lists a limited number of applied entries."""
 
 from __future__ import annotations
 

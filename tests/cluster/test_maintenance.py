@@ -1,4 +1,4 @@
-"""What the leader decides by itself: suspending workers, and switching to new rules."""
+"""The leader's automatic actions: suspending workers and raising the state machine's version."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def until(replica: Replica, holds: Callable[[], bool]) -> None:
 
 
 async def until_version(replica: Replica, version: int) -> None:
-    """Write until the node uses this version of the rules. No event reports a new version."""
+    """Submit tasks until the state machine is at *version*. There is no event to wait for."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         while replica.machine.version != version:
             await replica.propose(a_task())

@@ -16,7 +16,8 @@ from quorate.cluster.state_machine.commands import Complete, Heartbeat, Offer, R
 from quorate.cluster.state_machine.queries import Count
 from tests.cluster.conftest import MakeCluster, SlowDisk, a_task
 
-BOUND = {"backlog_commands": 40}  # Submissions are refused from 20 on, reads from 30 on.
+# The node refuses submissions at a backlog of 20 commands, and reads at a backlog of 30.
+BOUND = {"backlog_commands": 40}
 
 
 async def fill(submit: Callable[[], Any], *, patience: float = 10.0) -> list[asyncio.Future[Any]]:

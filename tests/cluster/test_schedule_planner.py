@@ -37,14 +37,14 @@ def put(name: str, timing: Timing) -> PutSchedule:
 
 
 async def create(replica: Replica, name: str, timing: Timing) -> None:
-    """Create a schedule as soon as the cluster uses rules that support schedules."""
+    """Create a schedule. Retry until the state machine's version supports schedules."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         while isinstance((await replica.propose(put(name, timing))).reply, Refused):
             await replica.propose(Tick())
 
 
 async def moments_run(replica: Replica, count: int) -> list[int]:
-    """The moments of all tasks, once there are *count*."""
+    """Wait until there are *count* tasks, and return the times that they were scheduled for."""
     watch = replica.watch()
     async with asyncio.timeout(PATIENCE_SECONDS):
         while True:
@@ -90,7 +90,7 @@ async def test_a_new_leader_corrects_moments_by_its_time_zone_data(cluster: Make
 
 
 async def planned(replica: Replica, name: str) -> ScheduleView:
-    """The schedule, once its moments are known."""
+    """Wait until the leader has planned the schedule's due times, and return the schedule."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         while True:
             view = (await replica.read(GetSchedule(name))).value

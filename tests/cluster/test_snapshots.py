@@ -224,7 +224,7 @@ class FullHost(RealHost):
 async def test_a_transfer_given_up_amid_a_write_closes_its_file_behind_that_write(
     cluster: MakeCluster,
 ) -> None:
-    """If it were closed during the write, another file could get its descriptor."""
+    """If the file were closed during the write, another file could reuse its descriptor."""
     nodes = await cluster(3, tail_entries=0)
     leader = nodes.leader()
     away = nodes.follower().node_id
@@ -249,7 +249,7 @@ async def test_a_transfer_given_up_amid_a_write_closes_its_file_behind_that_writ
 
 
 async def test_half_a_snapshot_goes_with_the_term_of_its_leader(cluster: MakeCluster) -> None:
-    """The next leader may send no snapshot, so the incomplete one would stay in memory."""
+    """A partial snapshot must be freed, because the next leader may never send a replacement."""
     nodes = await cluster(3, tail_entries=0)
     leader = nodes.leader()
     away = nodes.follower().node_id

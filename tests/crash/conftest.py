@@ -38,7 +38,7 @@ async def make_nodes(tmp_path: Path) -> AsyncIterator[MakeNodes]:
 
 
 def drawn(names: Iterable[str], *, variable: str, default: int) -> list[str]:
-    """As many of *names* as an environment variable says; the default in CI is all."""
+    """A random sample of *names*. The environment *variable* sets its size (in CI, all names)."""
     every = sorted(names)
     wanted = int(os.environ.get(variable) or (len(every) if IN_CI else default))
     run = os.environ.get("PYTEST_XDIST_TESTRUNUID")  # Parallel processes must draw the same names.
@@ -62,7 +62,8 @@ def report(request: pytest.FixtureRequest) -> Report:
 
     def say(text: str) -> None:
         line = f"\n  {request.node.name}, {time.monotonic() - began:.1f} s: {text}"
-        if terminal is None:  # In a parallel process: pytest shows it if the test fails.
+        # Parallel test processes have no terminal. pytest shows their output if the test fails.
+        if terminal is None:
             sys.stdout.write(f"{line}\n")
             return
         with capture.global_and_fixture_disabled():

@@ -38,7 +38,7 @@ class LoopDisk:
         self.mount()
 
     def mount(self) -> None:
-        """Mount it; the file system replays its journal, as after any power cut."""
+        """Mount the disk. The file system replays its journal, as it does after a power cut."""
         _run("mount", "-o", "loop", str(self._image), str(self.path))
         self._is_mounted = True
 
@@ -55,7 +55,7 @@ class LoopDisk:
             os.close(descriptor)
 
     def unmount(self) -> None:
-        """Unmount it, if it is mounted."""
+        """Unmount the disk if it is mounted."""
         if self._is_mounted:
             _unmount(self.path)
             self._is_mounted = False
@@ -74,7 +74,7 @@ class SmallDisk:
         _run("mount", "-o", f"remount,size={kibibytes}k", str(self.path))
 
     def unmount(self) -> None:
-        """Unmount it."""
+        """Unmount the disk."""
         _unmount(self.path)
 
 

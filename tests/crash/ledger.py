@@ -1,7 +1,7 @@
 """Records requests and their results, and checks at the end that the cluster kept its guarantees.
 
-It sends submissions, completions and reads through every node, and records of each whether it was
-acknowledged, certainly refused, or may have happened.
+The ledger sends submissions, completions and reads through every node. It records each outcome as
+acknowledged, refused or unknown.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class BrokenWord(AssertionError):
 
 
 class Ledger:
-    """The history of one cluster."""
+    """The requests that were sent to one cluster, and their outcomes."""
 
     def __init__(self, nodes: Nodes, *, seed: int) -> None:
         self.nodes = nodes
@@ -45,7 +45,7 @@ class Ledger:
     # Load.
 
     async def submit(self, *, name: str | None = None, delay_ms: int = 0) -> str:
-        """Submit one task through *name* or any node, and return whether it was done."""
+        """Submit one task through *name* or any node. Return "done", "refused" or "unknown"."""
         task_id = str(uuid.UUID(int=self.random.getrandbits(128), version=4))
         payload = bytes(self.random.randrange(20, 1_500))
         task = NewTask.of(task_id, "echo", payload, "application/json", delay_ms=delay_ms)
@@ -58,7 +58,7 @@ class Ledger:
             return "refused"
         answer = await self.nodes.propose(name, command)
         if answer["fate"] == "unknown" and self.random.random() < 0.5:
-            # Repeat it with the same id on another node: in any case it is one task.
+            # Retry on another node. The id is the same, so the retry cannot create a second task.
             self._note(answer["fate"])
             other = self._any_node()
             if other is not None:
@@ -94,7 +94,7 @@ class Ledger:
 
     @contextlib.asynccontextmanager
     async def under_load(self) -> AsyncIterator[None]:
-        """Run the load for the time of the context; a violated guarantee ends both."""
+        """Generate load during the block. A violated guarantee aborts the load and the block."""
         async with asyncio.TaskGroup() as group:
             load = group.create_task(self.load())
             yield
@@ -174,7 +174,7 @@ class Ledger:
 
     def _note(self, fate: str) -> None:
         self.fates[fate] += 1
-        self._progress.set()  # Wakes only those that wait now.
+        self._progress.set()  # Wake only the coroutines that are already waiting.
         self._progress.clear()
 
     # Checks.

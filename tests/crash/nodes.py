@@ -26,7 +26,7 @@ from quorate.node.local.cluster import wait_until
 from tests.crash.runner import LINE_BYTES_MAX
 from tests.ports import HOST, next_port
 
-ANSWER_SECONDS = 20.0  # The runner times out long before.
+ANSWER_SECONDS = 20.0  # Much longer than the timeouts inside the runner process.
 READY_SECONDS = 30.0
 _ROOT, _RUNNER = Path(__file__).parents[2], Path("tests", "crash", "runner.py")
 _STILL = "TDZX"  # proc_pid_stat(5): stopped, in an uninterruptible system call, dead, gone.
@@ -82,11 +82,11 @@ class Process:
         return self.lines[-1] if self.lines else "nothing"
 
     async def started(self) -> bool:
-        """Wait until it serves; return False if it ended before."""
+        """Wait until the node serves requests. Return False if the process exits first."""
         return await asyncio.shield(self._started)
 
     async def ended(self) -> int:
-        """Wait for its end and its last log line."""
+        """Wait until the process has exited and its log is read, and return its exit status."""
         await asyncio.wait(self._readers)
         assert self._process.stdin is not None
         self._process.stdin.close()
@@ -175,7 +175,8 @@ class Nodes:
     def __init__(self, directory: Path, *, size: int = 3, **options: Any) -> None:
         self.options = options
         self.interpreted: set[str] = set()  # Nodes that run no compiled modules.
-        self.roots: dict[str, Path] = {}  # Where the program is, for nodes that run another one.
+        # The source directory of each node that runs another version of Quorate.
+        self.roots: dict[str, Path] = {}
         names = [f"node{number}" for number in range(1, size + 1)]
         self.data = {name: directory / name for name in names}
         self.addresses = {name: f"{HOST}:{next_port()}" for name in names}
@@ -245,7 +246,7 @@ class Nodes:
             await self.start(*ended)
 
     async def kill(self, *names: str) -> None:
-        """Send SIGKILL to all of them, then wait for their ends."""
+        """Send SIGKILL to all the given nodes, then wait until they have exited."""
         for name in names:
             self.newest[name].signal(signal.SIGKILL)
         for name in names:

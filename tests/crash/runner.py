@@ -92,7 +92,7 @@ async def propose(replica: Replica, *, command: str, timeout_seconds: float = 2.
 
 
 async def tasks(replica: Replica, *, ids: list[str], timeout_seconds: float = 2.0) -> Object:
-    """The status and result of each task, or None; all from the same moment."""
+    """The status and result of each task (None if unknown), all read at the same log index."""
     counted = await replica.read(Count(), timeout_seconds=timeout_seconds)
     views = []
     for task_id in ids:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from tests.crash.ledger import Ledger
 
-PROGRESS_MAX = 150  # The most acknowledgements between two strikes.
+PROGRESS_MAX = 150  # At most this many writes are awaited between two rounds of kills.
 SERVED_MIN = 20  # Writes that the majority must acknowledge while the other nodes are down.
 
 Strike = Callable[[list[str]], Awaitable[None]]  # Takes nodes down, all at the same time.

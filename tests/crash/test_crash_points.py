@@ -1,9 +1,11 @@
-"""Crashes at every named crash point: each point is reached, and no acknowledged write is lost.
+"""Crash a node at every named crash point, and check that no acknowledged write is lost.
 
-The points are found in the sources, so a point that no scenario reaches is a failure. A node that
-is to die at a point goes through one scenario after another until it dies. The scenario that is
-known to reach this point comes first. `QUORATE_TEST_CRASH_POINTS` says how many points are tried,
-chosen at random; in CI and in long runs all of them.
+The crash points are collected from the source code, and a test fails if no scenario reaches its
+point. Each test sets up one node, the victim, to crash at the point. It then runs scenarios until
+the victim crashes, starting with the scenario that is known to reach that point.
+
+`QUORATE_TEST_CRASH_POINTS` sets how many points are tested, chosen at random. CI and long runs test
+all of them.
 """
 
 from __future__ import annotations
@@ -178,7 +180,7 @@ async def loses_its_leader(ledger: Ledger, victim: str, point: str) -> None:
 
 
 async def falls_behind(ledger: Ledger, victim: str, point: str) -> None:
-    """The others cut their logs while the victim is down: it needs a snapshot."""
+    """The other nodes compact their logs while the victim is down, so it needs a snapshot."""
     nodes = ledger.nodes
     await nodes.kill(victim)
     await cut_logs(ledger)
@@ -271,7 +273,7 @@ async def is_contradicted(ledger: Ledger, victim: str, point: str) -> None:
 
 
 async def hears_of_a_later_term(ledger: Ledger, victim: str, point: str) -> None:
-    """A member answers the victim that its term is over."""
+    """Another member tells the victim that a newer term has begun."""
     nodes = ledger.nodes
     member = next(name for name in nodes.names if name < victim) if victim != "node1" else "node3"
     await nodes.kill(victim)

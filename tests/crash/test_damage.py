@@ -1,9 +1,11 @@
 """Damaged, truncated, missing or outdated files, and disks that fill up or fail.
 
-Whatever happens to one node's disk, the node either refuses to start, with one line that names the
-file and the repair, or it recovers. The other nodes continue, and the suggested repair loses
-nothing. `QUORATE_TEST_DAMAGES` says how many kinds of detected damage are tried, chosen at random;
-in CI all of them.
+Whatever happens to one node's disk, the node either recovers or refuses to start. If it refuses, it
+prints one line that says which file is damaged and how to repair it. The other nodes keep running,
+and the suggested repair loses nothing.
+
+`QUORATE_TEST_DAMAGES` sets how many kinds of detectable damage are tested, chosen at random. CI
+tests all of them.
 """
 
 from __future__ import annotations
@@ -32,7 +34,8 @@ REFUSES_SECONDS = 30.0
 OPTIONS = {"segment_bytes": 32 * 1024, "tail_entries": 5}
 ENOUGH = 120  # Submissions that fill several segments.
 
-Damage = Callable[[Ledger, Path], Path]  # Damages a directory; returns the file to be named.
+# A function that damages a data directory, and returns the file that the node's error must mention.
+Damage = Callable[[Ledger, Path], Path]
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
@@ -177,7 +180,7 @@ async def test_a_stale_snapshot_beside_the_newest_changes_nothing(
 
 @pytest.mark.slow
 async def test_a_log_whose_end_is_cut_off_catches_up(ledger: Ledger) -> None:
-    """It looks like an unacknowledged torn write; here the other nodes have all the data."""
+    """The node treats the truncation as a torn write, and gets the entries from the other nodes."""
     victim = await prepare_a_victim(ledger)
     truncate(segments(ledger.nodes.data[victim])[-1], 0.5)
 
@@ -266,7 +269,7 @@ def last_words(nodes: Nodes, name: str) -> list[str]:
 
 
 class failing_sync:  # noqa: N801 - used as a context manager
-    """Make the *after*-th next fdatasync of the process fail with EIO."""
+    """Make the process's fdatasync call number *after*, counted from now, fail with EIO."""
 
     def __init__(self, pid: int, *, after: int) -> None:
         self._pid = pid
@@ -347,7 +350,7 @@ async def follow_the_advice(ledger: Ledger, name: str) -> None:
 
 
 async def counts_again(ledger: Ledger, name: str) -> None:
-    """With another node down, every write needs *name*."""
+    """Check that *name* counts towards the quorum, by writing while another node is down."""
     await ledger.nodes.all_level()
     other = ledger.random.choice([node for node in ledger.nodes.names if node != name])
     await ledger.nodes.kill(other)

@@ -8,7 +8,7 @@ from tests.cluster.test_compiled import is_compiled_elsewhere
 from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report, skip_out_loud
 from tests.crash.ledger import Ledger
 
-ACKNOWLEDGED = 400  # Tasks and completions, in each step.
+ACKNOWLEDGED = 400  # How many submissions and completions each step waits for.
 
 
 @pytest.mark.parametrize("interpreted", [["node1"], ["node1", "node2"]])

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 SECRET = b"a secret that every node of this cluster knows"
 VICTIM = "node2"
-ABSENT = "node1"  # The impostor uses this id: it connects, and the victim accepts.
+ABSENT = "node1"  # The id that the impostor uses when it connects to the victim.
 SERVES_SECONDS = 1.0
 CONNECTIONS = 500
 MEMORY_BYTES_MAX = 48 * 1024 * 1024  # How much a node's memory may grow in one test.

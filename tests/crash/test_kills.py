@@ -1,6 +1,6 @@
 """SIGKILL at random moments under load, with frequent snapshots: no acknowledged write is lost.
 
-`QUORATE_TEST_KILLS` is the number of kills: 40 for a change, 200 for a long run.
+`QUORATE_TEST_KILLS` sets the number of kills. Use 40 to check a code change, 200 for a long run.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.crash.ledger import Ledger
 from tests.crash.storms import storm
 
 KILLS = int(os.environ.get("QUORATE_TEST_KILLS", "8"))
-TASKS = 60  # The number of tasks around each kill.
+TASKS = 60  # How many tasks are submitted for each kill, before and after it.
 BEFORE = 20  # The node is killed after this many submissions.
 DONE_SECONDS = 60.0
 

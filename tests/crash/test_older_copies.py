@@ -63,7 +63,8 @@ async def test_members_that_restart_as_well_and_last_still_know_that_a_copy_is_o
     put_back(nodes)
 
     await nodes.start("node2", "node3")
-    await nodes.start("node1")  # Only this one has all tasks, and the others are a majority.
+    # Only node1 has all the tasks, although node2 and node3 form a majority without it.
+    await nodes.start("node1")
 
     await ledger.settle()
     report(ledger.summary())
@@ -137,7 +138,7 @@ async def test_a_node_that_moved_takes_the_place_of_one_that_answers_no_more(
     await nodes.start()
     await nodes.whole()
     await ledger.submit_many(BEFORE)
-    await nodes.still("node1")  # Its host is gone, but no connection was closed.
+    await nodes.still("node1")  # Simulate a failed host, which closes no connections.
 
     elsewhere = await start_a_copy(nodes, "node1")
     try:

@@ -1,12 +1,12 @@
 """Power cuts of one, two or all nodes: their disks keep only the synced data.
 
-Each node has its own file system in a file. The power cut is ext4's shutdown, which discards what
-is not in the journal yet. `QUORATE_TEST_POWER_CUTS` is the number of nodes that lose power: 10 for
-a change, 50 for a long run.
+Each node has its own file system in an image file. The tests simulate a power cut with ext4's
+shutdown ioctl, which discards whatever is not in the journal yet. `QUORATE_TEST_POWER_CUTS` sets
+how many nodes lose power in total. Use 10 to check a code change, and 50 for a long run.
 
 The processes are stopped before their disks lose power, so that none can send anything afterwards.
-A running one would see fdatasync succeed although its last append is lost (docs/reliability.md); a
-host without power could not report that to anyone.
+Otherwise a process could see fdatasync succeed and acknowledge an append that was lost
+(docs/reliability.md). A host that really lost power could not send that acknowledgement.
 """
 
 from __future__ import annotations

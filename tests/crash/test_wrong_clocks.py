@@ -47,7 +47,7 @@ async def lead_for_one_write(cluster, name):
         for leader in (name, "node2"):
             try:
                 await client.call("change_leader", {"to": leader})
-            except RequestRefused:  # It lost the leadership at this moment.
+            except RequestRefused:  # The node has just lost the leadership.
                 continue
             await client.submit("echo", 1)
 

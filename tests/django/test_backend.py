@@ -51,7 +51,7 @@ def test_arguments_that_the_function_does_not_take_are_refused() -> None:
 
 
 def test_a_worker_learns_that_the_arguments_were_checked(shop: MemoryCluster) -> None:
-    """So the worker leaves a task that does not fit its own code to workers with newer code."""
+    """If checked arguments do not fit its handler, a worker leaves the task to newer workers."""
     tasks.pack.enqueue("tea")
 
     with BlockingClient(shop.url) as client:

@@ -1,7 +1,7 @@
-"""Runs the pods of deploy/kubernetes as containers, with what their manifests say.
+"""Runs the pods of deploy/kubernetes as containers, configured from their manifests.
 
-It schedules nothing: a test decides which pod starts and stops, as the controllers of Kubernetes
-would. As there, a pod keeps its name and its volume, and gets a new address each time.
+There is no scheduler. Each test starts and stops pods itself, in place of the Kubernetes
+controllers. As in Kubernetes, a restarted pod keeps its name and its volume but gets a new address.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from quorate.chaos.targets.engine import PROJECT, Engine
 Secrets = Mapping[str, Mapping[str, str]]
 SECRETS: dict[str, Mapping[str, str]] = {"quorate": {"cluster": token_hex(32)}}
 
-# What Kubernetes does with new volumes: the group of `fsGroup` may write to them. A disk has a
-# directory that only root can read.
+# This script prepares a new volume as Kubernetes does, making it writable for the `fsGroup` group.
+# A data volume also gets a directory that only root can read.
 PREPARE_VOLUME = """
 import json, os, pathlib, sys
 volume, group, files = pathlib.Path("/volume"), int(sys.argv[1]), json.loads(sys.argv[2])
@@ -67,7 +67,7 @@ class Pods:
         [self._nodes] = _objects(manifests / "nodes.yaml", "StatefulSet")
         [self._workers] = _objects(manifests / "workers.yaml", "Deployment")
         self._volumes: set[str] = set()
-        self.addresses: dict[str, str] = {}  # Of the pods that run.
+        self.addresses: dict[str, str] = {}  # The address of each running pod.
 
     @staticmethod
     def _count_up(subnet: str) -> Iterator[str]:
@@ -106,7 +106,7 @@ class Pods:
         assert status == 0, output.decode()
 
     def start_node(self, name: str) -> None:
-        """Start a pod of the StatefulSet, with the disk of its name."""
+        """Start a pod of the StatefulSet, with the volume that belongs to this pod name."""
         domain = self._nodes["spec"]["serviceName"]
         self._start(name, self._nodes, names=[f"{name}.{domain}"])
 

@@ -1,4 +1,4 @@
-"""A client in a pod: submits tasks until SIGTERM, and prints the id and seconds of each answer.
+"""A client in a pod. It submits tasks until SIGTERM, and prints each task's id and submit latency.
 
 `test_kubernetes_pods.py` passes this text to Python in a container.
 """
@@ -18,7 +18,7 @@ PAUSE_SECONDS = 0.02  # So that the cluster is busy, and not overloaded.
 
 
 async def run() -> None:
-    """Keep some calls in progress."""
+    """Submit tasks from `CALLERS` concurrent loops until SIGTERM."""
     is_over = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, is_over.set)
     async with Client(os.environ["QUORATE_URL"]) as client, asyncio.TaskGroup() as callers:
@@ -27,7 +27,7 @@ async def run() -> None:
 
 
 async def submit(client: Client, is_over: asyncio.Event) -> None:
-    """One call after another. An error ends the program."""
+    """Submit tasks one at a time until *is_over* is set. Any error ends the program."""
     while not is_over.is_set():
         started = time.monotonic()
         handle = await client.submit("echo", "from a pod")

@@ -119,7 +119,7 @@ async def test_a_leader_in_the_minority_commits_nothing_and_steps_down(cluster: 
 
 
 async def test_a_deaf_leader_is_heard_and_steps_down_all_the_same(cluster: Cluster) -> None:
-    """As long as it leads, the others follow it and elect no other leader."""
+    """The other nodes still get the leader's heartbeats, so they elect nobody until it resigns."""
     old = await cluster.observer.leader()
     others = set(cluster.target.nodes) - {old}
     term = _term(cluster, old)

@@ -1,4 +1,4 @@
-"""The pods of deploy/kubernetes live through what happens to pods, and lose nothing."""
+"""The cluster of deploy/kubernetes loses no task when pods are killed, updated or scaled."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ from tests.docker.pods import SECRETS, Pods, Secrets
 ROOT = Path(__file__).resolve().parents[2]
 CLIENT = (Path(__file__).parent / "submitting_client.py").read_text()
 READY_SECONDS = 180.0
-# The longest that a call may take while nodes come and go. Half of a client's patience.
+# The longest that a call may take while nodes start and stop. This is half of the time for which a
+# client keeps retrying.
 SLOWEST_SECONDS = 15.0
 
 
@@ -83,7 +84,7 @@ async def ready(pods: Pods, http: aiohttp.ClientSession, *nodes: str) -> None:
 
 @contextlib.asynccontextmanager
 async def load(pods: Pods) -> AsyncIterator[None]:
-    """Submit tasks from a pod meanwhile. All that were acknowledged must be completed then."""
+    """Submit tasks from a pod during the block. Then check that all acknowledged ones complete."""
     pods.start_worker("client", ["python", "-c", CLIENT])
     try:
         yield
@@ -159,7 +160,7 @@ async def test_without_one_zone_the_others_serve_and_a_new_disk_replaces_the_los
         pods.delete_disk(lost)
         pods.start_node(lost)
         await ready(pods, http, lost)
-        # The new disk counts: with it, the cluster can do without another node.
+        # The node with the new disk counts towards the quorum, so another node can now fail.
         pods.kill(others[0])
         await ready(pods, http, lost, others[1])
         pods.start_node(others[0])
@@ -170,7 +171,7 @@ async def test_without_one_zone_the_others_serve_and_a_new_disk_replaces_the_los
 async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(
     pods: Pods, http: aiohttp.ClientSession
 ) -> None:
-    """With the commands of docs/kubernetes.md."""
+    """The test uses the commands from docs/kubernetes.md."""
     await ready(pods, http, *pods.nodes)
     first, *others = pods.nodes
 

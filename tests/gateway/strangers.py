@@ -10,8 +10,8 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire import frames
 
 
-class stranger:  # noqa: N801 - Used like a function: a context of one wrong server.
-    """A server that answers every call with the same problem and records the bodies."""
+class stranger:  # noqa: N801 - A context manager that is called like a function.
+    """A server that answers every call with the same error and records the request bodies."""
 
     def __init__(
         self,

@@ -51,7 +51,7 @@ async def unharmed(other: Connection) -> None:
 
 
 async def closing(socket: aiohttp.ClientWebSocketResponse) -> tuple[int | None, str]:
-    """The code and reason with which the node closes, whatever it sends before that."""
+    """Skip messages until the node closes the WebSocket, and return the close code and reason."""
     async with asyncio.timeout(WAIT_SECONDS):
         while True:
             message = await socket.receive()
@@ -186,7 +186,7 @@ async def held(is_it: Callable[[int], bool]) -> None:
 
 
 async def close_frame(reader: asyncio.StreamReader) -> tuple[int, str]:
-    """The code and reason with which the node closes, if it sends nothing before that."""
+    """Read the next frame, which must be a close frame, and return its code and reason."""
     head = await reader.readexactly(2)
     content = await reader.readexactly(head[1])
     return int.from_bytes(content[:2]), content[2:].decode()

@@ -127,7 +127,7 @@ def test_help_lists_every_command_of_today(command_line: CommandLine) -> None:
         ("submit", "process", r'"\ud800"'),
         ("submit", "process", "1" * 30),
         ("submit", "process", "[" * 5_000 + "]" * 5_000),
-        # Python reads an argument's byte that is not UTF-8 like this.
+        # Python decodes an invalid UTF-8 byte in an argument to a surrogate like this one.
         ("submit", "process", '"\udcff"'),
         ("submit", "process", '{"a": 1, "a": 2}'),
         ("submit", "process", "NaN"),

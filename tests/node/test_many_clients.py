@@ -1,4 +1,4 @@
-"""More clients than a node may open files for: the node refuses some and continues."""
+"""If clients would exceed a node's open-file limit, the node refuses some and keeps running."""
 
 from __future__ import annotations
 

@@ -32,7 +32,8 @@ UNIT = "system.slice/quorate-node.service"
             268_435_456,
         ),
         (
-            "4:memory:/docker/1a2b",  # A container can show its path on the host.
+            # Inside a container, the cgroup path may be the one from the host.
+            "4:memory:/docker/1a2b",
             {"memory/memory.limit_in_bytes": "268435456"},
             268_435_456,
         ),

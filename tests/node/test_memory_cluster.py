@@ -1,4 +1,4 @@
-"""The cluster for users' tests: a real one in their process, with or without an event loop."""
+"""`MemoryCluster` runs a real cluster inside a user's test process, for sync and async tests."""
 
 from __future__ import annotations
 

@@ -10,7 +10,8 @@ import pytest
 from quorate.gateway import BlockingClient, NoQuorum
 from tests.conftest import CommandLine
 
-SLACK_SECONDS = 1.4  # Together with the patience, less than the node's own limit of five seconds.
+# The client's timeout plus this margin must stay below the node's own timeout of five seconds.
+SLACK_SECONDS = 1.4
 
 
 def test_a_call_without_a_quorum_ends_with_the_patience(

@@ -62,7 +62,7 @@ async def test_what_stays_is_frozen_and_thawed_at_the_end() -> None:
         kept = [[number] for number in range(2 * OLD_MAX)]
 
         async with asyncio.timeout(PATIENCE_SECONDS):
-            while gc.get_freeze_count() < before + len(kept):  # noqa: ASYNC110 - it tells nobody.
+            while gc.get_freeze_count() < before + len(kept):  # noqa: ASYNC110 - No event exists.
                 await asyncio.sleep(0.01)
         assert not gc.isenabled()
 

@@ -16,7 +16,7 @@ from quorate.node.worker.worker import TaskWorker, WorkerSettings
 async def working(
     url: str, *handlers: Handler[..., Any], name: str = "worker", **settings: Any
 ) -> AsyncIterator[TaskWorker]:
-    """Run a worker, and stop it at the end. *url* may be several, with commas between them."""
+    """Run a worker, and stop it at the end. *url* may be a comma-separated list of URLs."""
     worker = TaskWorker(handlers, WorkerSettings(urls=url, name=name, **settings))
     running = asyncio.create_task(worker.run())
     try:

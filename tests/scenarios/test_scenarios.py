@@ -113,7 +113,10 @@ def words(text: str) -> tuple[str, ...]:
 
 
 def new_worker(worker_id: str, options: dict[str, str]) -> tuple[Register, Offer]:
-    """`slots= queues= types= tags= node=`; the worker offers all its slots for all later tasks."""
+    """The commands that register a worker and keep all its slots on offer.
+
+    The options are `slots`, `queues`, `types`, `tags` and `node`.
+    """
     slots = int(options.get("slots", "1"))
     queues = words(options.get("queues", "default"))
     types, tags = words(options.get("types", "")), words(options.get("tags", ""))
@@ -205,7 +208,7 @@ def told_event(event: Event) -> str:
 
 
 def play(script: str) -> Iterator[str]:
-    """The script again, with the results of the state machine after each entry."""
+    """Run the script, and yield its lines with the state machine's results after each entry."""
     machine = StateMachine()
     index, term, time_ms = 0, 1, 0
     for line in script.splitlines():

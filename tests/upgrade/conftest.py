@@ -1,4 +1,4 @@
-"""Fixtures of the upgrade tests: the released program, and output for people."""
+"""Fixtures of the upgrade tests: the released version of Quorate, and terminal output."""
 
 from __future__ import annotations
 

@@ -119,7 +119,7 @@ async def cancelled(client: Client, task_id: str) -> str:
 
 
 async def main(urls: list[str]) -> None:
-    """Start a client for each node, which it tries first, and one for all other operations."""
+    """Start one submitting client per node, and one more client for all other operations."""
     ended = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ended.set)
     sessions = [use([*urls[first:], *urls[:first]], ended) for first in range(len(urls))]

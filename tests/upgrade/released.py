@@ -25,7 +25,7 @@ def unpack(directory: Path) -> Path:
     """Write the released packages to *directory*, and return it.
 
     Raises:
-        NotInHistory: this is no clone, or a shallow one without that commit.
+        NotInHistory: this is not a git clone, or the clone lacks the release commit.
     """
     command = ["git", "-C", str(REPOSITORY), "archive", "--format=tar", COMMIT, *PARTS]
     try:

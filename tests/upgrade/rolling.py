@@ -1,4 +1,4 @@
-"""Replace one program by another on each node of a cluster in turn, under load.
+"""Restart the nodes of a cluster one at a time with another version of Quorate, under load.
 
 This file only records what happens. The checkers and the tests judge it.
 """
@@ -42,7 +42,7 @@ class Phase(NamedTuple):
 
 @dataclass
 class Rolling:
-    """One cluster, its clients of both programs, and its phases."""
+    """A cluster during a rolling upgrade, with clients of the released and the current version."""
 
     lab: Lab
     target: LocalTarget
@@ -179,7 +179,7 @@ class Rolling:
 async def rolling(
     data: Path, root: Path, *, http_port: int, raft_port: int
 ) -> AsyncIterator[Rolling]:
-    """Three nodes and a worker of the program at *root*, and a worker of the current one."""
+    """Start three nodes and a worker from the code at *root*, plus a worker from this checkout."""
     settings = LocalSettings(
         data=data, workers=len(WORKERS), http_port=http_port, raft_port=raft_port
     )

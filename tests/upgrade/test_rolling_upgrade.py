@@ -1,6 +1,7 @@
-"""Upgrade a released cluster under load, downgrade it, upgrade it again, enable the new rules.
+"""Upgrade a cluster from the released version under load, downgrade it, and upgrade it again.
 
-All tests check one run, which takes about two minutes.
+Finally, raise the state machine's version. All tests check the same run, which takes about two
+minutes.
 """
 
 from __future__ import annotations
@@ -32,8 +33,10 @@ class Run(NamedTuple):
     evidence: Evidence
     before: Views  # When all nodes are upgraded, but the new rules are not enabled.
     after: Views
-    refused_early: str  # The refusal while one node still ran the released program.
-    refused_late: str  # The released program's error message on data with the new rules.
+    # The error for an upgrade request that was sent while a node still ran the released version.
+    refused_early: str
+    # The error that the released version prints when it is started on upgraded data.
+    refused_late: str
 
 
 @pytest.fixture(scope="module")
@@ -70,7 +73,7 @@ async def ask_too_early(run: Rolling) -> str:
 
 
 async def take_new_rules(run: Rolling, node: str) -> str:
-    """Ask *node* as `quorate cluster upgrade` does; return its refusal, if any."""
+    """Send *node* the request of `quorate cluster upgrade`. Return the error message, if any."""
     async with run.target.cluster.client(node, patience_seconds=10) as client:
         try:
             await client.call("upgrade_cluster", {})
@@ -84,7 +87,10 @@ async def views(run: Rolling) -> Views:
 
 
 async def start_the_released_program(run: Rolling) -> str:
-    """Start it on one node; when it has ended, start the current one. Return its last output."""
+    """Start the released version on one node, and return the last output before it exits.
+
+    The node is then restarted with the current version.
+    """
     node = run.target.nodes[-1]
     try:
         await run.replace(node, run.former)

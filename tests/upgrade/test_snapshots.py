@@ -40,7 +40,7 @@ async def test_each_program_installs_the_snapshots_of_the_other(
 
 
 async def replace(nodes: Nodes, name: str, root: Path | None) -> None:
-    """Restart a node with an empty disk, as the program at *root* or the current one."""
+    """Restart a node with an empty disk. It runs the code at *root*, or else the current code."""
     await nodes.kill(name)
     shutil.rmtree(nodes.data[name])
     nodes.roots.pop(name, None)

@@ -36,7 +36,7 @@ class Target:
 
 
 def lab_of(target: Target) -> FaultInjector:
-    return FaultInjector(target)  # type: ignore[arg-type]  # The part that is used here.
+    return FaultInjector(target)  # type: ignore[arg-type]  # The fake has all that is used here.
 
 
 async def test_a_fault_is_noted_with_its_sign_once_it_is_undone() -> None:

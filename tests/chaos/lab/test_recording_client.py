@@ -91,7 +91,7 @@ async def test_a_write_that_is_not_answered_may_have_happened(recorder: Recorder
 async def test_a_cancellation_that_a_node_took_before_it_died_may_have_happened(
     recorder: Recorder,
 ) -> None:
-    """aiohttp itself would repeat the request, and the client would record a refusal."""
+    """By default, aiohttp would retry, and the client would wrongly record a definite failure."""
 
     async def take_it_and_die(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")

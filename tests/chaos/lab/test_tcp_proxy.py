@@ -86,7 +86,7 @@ async def pair(relay: Relay, target: Target, dial: Dial) -> Pair:
 
 async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110 - the relay tells nobody; a turn, not a time.
+        while not condition():  # noqa: ASYNC110 - The relay has no event to wait for.
             await asyncio.sleep(0)
 
 

@@ -32,7 +32,8 @@ from quorate.cluster.transport.wire import Channel
 
 STEP_SECONDS = 0.001
 LOOK_SECONDS = 1.0
-PATIENCE_SECONDS = 60.0  # The rules are to end a proposal, not this timeout.
+# Deliberately long: the replica must resolve each proposal before this timeout does.
+PATIENCE_SECONDS = 60.0
 FORMING_SECONDS = 10.0
 SETTLING_SECONDS = 15.0
 
@@ -82,7 +83,8 @@ class Stage:
             sync_seconds=(0.0003, 0.001),
             segment_bytes=segment_bytes,
             snapshot_bytes=1 << 40,  # Snapshots are taken only when a test asks for one.
-            tail_entries=0,  # A snapshot cuts the whole log: nodes that are behind need it.
+            # A snapshot replaces the whole log, so a lagging node must be sent the snapshot.
+            tail_entries=0,
             faults=(),
         )
         self.world = World()
@@ -225,12 +227,13 @@ class Stage:
         def answered(value: Any, error: BaseException | None) -> None:
             fate.value, fate.error, fate.ended_at = value, error, self.world.now
 
-        # `ended` marks the calls of a dead process, also after a power cut.
+        # If the process dies or loses power, `ended` marks its open calls, so the last callback has
+        # nothing to do.
         assert node.serve(operation, answered, lambda: None), f"{node.name} is not up"
         return fate
 
     def take_snapshot(self, node: SimulatedNode) -> None:
-        """Make *node* take a snapshot and cut its log."""
+        """Make *node* take a snapshot and compact its log."""
 
         async def take(replica: Replica) -> None:
             await replica._snapshots.take()

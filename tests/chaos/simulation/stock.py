@@ -125,7 +125,7 @@ class Wires(Transport):  # type: ignore[misc]  # pysyncobj has no type hints.
         self._dialling: list[asyncio.Task[None]] = []
 
     async def serve(self) -> None:
-        """Listen, and connect to all nodes with a higher name."""
+        """Listen, and connect to every node whose name sorts after this node's name."""
         loop = asyncio.get_running_loop()
         await loop.create_server(lambda: Wire(self, None), self.name, PORT)
         for peer in self._peers:
@@ -163,7 +163,7 @@ class Wires(Transport):  # type: ignore[misc]  # pysyncobj has no type hints.
         self.tick()
 
 
-class StockEngine(SyncObj):  # type: ignore[misc]  # The same.
+class StockEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no type hints.
     """Unmodified pysyncobj; applied commands are recorded and reported to the `Judge`."""
 
     is_member = True

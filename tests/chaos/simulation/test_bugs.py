@@ -1,4 +1,4 @@
-"""Workload profiles, and the planted bugs that are soon detected only with them."""
+"""Workload profiles, and the planted bugs that take too many seeds to find without a profile."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from quorate.chaos.simulation.workload_profiles import PROFILES
 
 pytestmark = pytest.mark.slow
 
-# Bugs that few seeds of their profile detect. For all bugs, run `quorate chaos bugs`.
+# Each bug must be found within `SEEDS_MAX` seeds of its workload profile. To test all bugs, run
+# `quorate chaos bugs`.
 PROFILED = (
     "apply-beyond-durable",
     "commit-of-an-earlier-term",
@@ -23,7 +24,8 @@ PROFILED = (
     "silence-for-ever",
 )
 SEEDS_MAX = 20
-# Which seeds show a bug changes with the engine; these bugs have long stretches without one.
+# Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft
+# engine can change which seeds expose a bug.
 FIRST_SEEDS = {
     "commit-of-an-earlier-term": 2_120,
     "one-step-backtracking": 3_000,

@@ -1,4 +1,4 @@
-"""Logs that are cut just after a truncation, a snapshot or a change of sender."""
+"""Log compaction just after a truncation, a snapshot, or a change of the snapshot's sender."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ def stage() -> Iterator[Stage]:
 
 
 def test_a_log_cut_between_what_was_dropped_and_what_came_instead_is_whole(stage: Stage) -> None:
-    """The replaced entries' files end later than the new ones': all must be removed together."""
+    """Compaction must remove the files of overwritten entries together with their replacements.
+
+    In this test, the overwritten entries reach a higher index than the entries that replaced them.
+    """
     deposed = stage.form()
     stage.cut_off(deposed)
     stage.submit_each(deposed, "alone", 40, timeout_seconds=0.5)

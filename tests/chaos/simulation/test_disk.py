@@ -1,4 +1,4 @@
-"""The simulated disk: synced data survives a power cut, written data only a kill."""
+"""Simulated disk: all written data survives a kill, but only synced data survives a power cut."""
 
 from __future__ import annotations
 

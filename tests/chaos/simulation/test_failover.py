@@ -9,7 +9,8 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from tests.chaos.simulation.findings_stage import Stage, engine
 
 SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 40))]
-FAILOVER_SECONDS = 0.25  # Half of the shortest election timeout: no node waited for one.
+# Half of the shortest election timeout. A failover this fast cannot have waited for that timeout.
+FAILOVER_SECONDS = 0.25
 
 
 @pytest.fixture(params=SEEDS)
@@ -25,7 +26,7 @@ def _is_served_by_another(stage: Stage, leader: SimulatedNode) -> bool:
 
 
 def test_a_dead_leader_is_succeeded_though_a_follower_sees_it_late(stage: Stage) -> None:
-    """The first follower to notice asks the late one for its vote, and may have more entries."""
+    """A candidate, which may have more entries, asks for a vote before the voter sees the crash."""
     dice = random.Random(stage.cluster.plan.seed)
     leader = stage.form()
     late = dice.choice(stage.others(leader))

@@ -24,7 +24,7 @@ NODES = ("node1", "node2", "node3")
 
 
 def carried_out(*faults: Fault, nodes: int = 3, **settings: Any) -> tuple[Simulation, Report]:
-    """A plan without faults except *faults*."""
+    """Run a simulation with only the given *faults*, and check that it finds no violation."""
     seconds = AFTERWARDS_SECONDS + max((fault.at for fault in faults), default=0.0)
     plan = replace(draw(1, nodes=nodes), seconds=seconds, faults=faults, payload_bytes=16)
     simulation = Simulation(replace(plan, **settings))

@@ -40,7 +40,7 @@ SMALL_BATCH_BYTES = 2_000  # The size of six payloads: a long log needs many mes
 
 @pytest.fixture
 def make_stage() -> Iterator[MakeStage]:
-    """Creates stages; their processes end with the test."""
+    """A factory for simulated clusters. Their processes are stopped after the test."""
     made: list[Stage] = []
 
     def make(seed: int = 1, **options: object) -> Stage:
@@ -123,7 +123,7 @@ def test_a_proposal_behind_an_installed_snapshot_ends(stage):
 
 
 def test_a_snapshot_newer_than_the_beginning_of_the_log_keeps_the_tail(stage):
-    """R9 (D4). A node dies after it has renamed its snapshot and before it cuts its log.
+    """R9 (D4). A node dies after it has renamed its snapshot and before it compacts its log.
 
     pysyncobj 0.3.17: the restart drops the journal's tail, and 32 entries become 12. If the leader
     is lost as well, 0 of 20 acknowledged commands survive.
@@ -156,7 +156,7 @@ def test_a_snapshot_newer_than_the_beginning_of_the_log_keeps_the_tail(stage):
 
 @pytest.mark.parametrize("harm", ["emptied", "missing", "flipped"])
 def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
-    """R12 (D6). A snapshot that is needed, as the log does not go back far enough, is unreadable.
+    """R12 (D6). A node's snapshot is unreadable, and its log alone cannot rebuild the state.
 
     pysyncobj 0.3.17: the error is ignored; the node leads with an empty state, and its commands
     hang for 30 s.
@@ -190,7 +190,7 @@ def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
     named = name if harm != "missing" else "a snapshot is missing"
     assert named in str(stage.failures[follower.name])
     stage.submit_each(leader, "meanwhile", 5)
-    follower.renew()  # As the error message says.
+    follower.renew()  # Apply the repair that the error message recommends.
     stage.verify()
     assert stage.has(follower, acknowledged)
 
@@ -199,7 +199,7 @@ def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
 
 
 def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
-    """R2 (D2). A long tail is sent twice, because two rejections were in flight; the leader dies.
+    """R2 (D2). Two rejections make the leader send the same entries twice. Then the leader dies.
 
     pysyncobj 0.3.17: the follower's log shrinks from 42 entries to 9 after all 40 commands were
     acknowledged; 7 survive.
@@ -247,11 +247,11 @@ def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
 def test_what_was_in_flight_on_a_broken_link_is_sent_again_and_nothing_is_lost(
     make_stage, monkeypatch, batch, latency
 ):
-    """R2b, R2c (D2). A connection breaks with a long tail in flight and returns; the leader dies.
+    """R2b, R2c (D2). A connection is reset with many entries in flight. Then the leader dies.
 
-    The test manipulates no internal state. pysyncobj 0.3.17: 21 of 40 acknowledged commands survive
-    in R2b, in the tenth of 30 seeds; none of 30 seeds shows it in R2c, with entries sent one by one
-    within 1 ms.
+    The test manipulates no internal state. With pysyncobj 0.3.17, R2b fails in the tenth of 30
+    seeds, where only 21 of 40 acknowledged commands survive. R2c, which sends the entries one by
+    one within 1 ms, fails in none of 30 seeds.
     """
     for name, value in batch.items():
         monkeypatch.setattr(replicating_module, name, value)
@@ -268,7 +268,8 @@ def test_what_was_in_flight_on_a_broken_link_is_sent_again_and_nothing_is_lost(
         fates += stage.submit_each(leader, "then", 40, payload=PAYLOAD, every=every)
         ends = _ends_since_all_acknowledged(stage, follower, fates)
         stage.wait(lambda ends=ends: bool(ends), within=5.0)
-        stage.happens(lambda ends=ends: ends[-1] < ends[0], within=0.3)  # The worst moment.
+        # If the follower's log shrinks, that is the worst moment to lose the leader.
+        stage.happens(lambda ends=ends: ends[-1] < ends[0], within=0.3)
         leader.kill()
         stage.on_turn = None
         stage.plug(laggard, follower)
@@ -320,8 +321,8 @@ def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
 def test_a_voter_that_restarts_remembers_its_vote(make_stage, how):
     """R3, R3b (D14). A voter restarts and then connects to the node that it did not vote for.
 
-    pysyncobj 0.3.17 with its journal in memory: two leaders in term 1. With a journal file that
-    survives: none in 60 runs.
+    With an in-memory journal, pysyncobj 0.3.17 elects two leaders in term 1. With a journal file
+    that survives the restart, this did not happen in 60 runs.
     """
     for seed in range(8):
         stage = make_stage(seed)
@@ -352,8 +353,9 @@ def test_a_voter_that_restarts_remembers_its_vote(make_stage, how):
 def test_a_leader_without_a_majority_stops_in_time(stage):
     """R16. A leader is isolated without any connection being closed.
 
-    pysyncobj 0.3.17: it steps down after 30.0 s, 29.4 s of them beside its successor; the callback
-    of a command submitted there fires after the heal, at 90 s.
+    With pysyncobj 0.3.17, the leader steps down after 30.0 s, and there are two leaders for 29.4 s.
+    The callback of a command submitted to the old leader fires only at 90 s, after the network is
+    repaired.
     """
     leader = stage.form()
     stage.submit(leader, "before")
@@ -390,7 +392,7 @@ def test_a_leader_that_is_deaf_is_succeeded_in_time(stage):
     stage.run(30.0)
 
     assert took < 2.5
-    assert len(changes) <= 3  # The old leader, none, the new one.
+    assert len(changes) <= 3  # First the old leader, then no leader, then the new leader.
     assert stage.newest_term() == term + 1
     stage.verify()
 
@@ -480,10 +482,11 @@ def test_a_deadline_between_two_looks_at_the_clock_raises_no_term(stage):
 
 
 def test_a_stale_leader_hears_of_the_newer_term_from_whoever_it_reaches(stage, monkeypatch):
-    """R17 (D12). A deposed leader can hear a follower of its successor, but not the successor.
+    """R17 (D12). A deposed leader gets messages from a follower, but not from the new leader.
 
-    With pysyncobj's default leader fallback of 30 s, only the answer to its old term can end its
-    leadership; pysyncobj 0.3.17 silently drops messages of an old term.
+    With pysyncobj's default leader fallback of 30 s, the old leader steps down early only if the
+    follower rejects its outdated term. pysyncobj 0.3.17 silently drops messages of an old term
+    instead.
     """
     _time(monkeypatch, leader_fallback=30.0)
     leader = stage.form()
@@ -513,11 +516,12 @@ def test_a_forwarded_command_ends_whatever_happens_to_the_link(stage):
     """
     leader = stage.form()
     follower, _ = stage.others(leader)
-    stage.gate = lambda _source, _target, kind, _content: kind != "propose"  # Lost in flight,
+    # Drop the forwarded command in flight.
+    stage.gate = lambda _source, _target, kind, _content: kind != "propose"
     in_flight = stage.submit(follower, "in-flight", timeout_seconds=5.0)
     stage.run(0.005)
     stage.gate = None
-    stage.do("reset", leader.name, follower.name)  # like the connection.
+    stage.do("reset", leader.name, follower.name)  # Then break the connection.
     stage.run(0.5)
     stage.unplug(leader, follower)
     stage.run(0.01)
@@ -566,7 +570,7 @@ def test_a_callers_bug_does_not_apply_an_entry_twice(stage):
     assert "a bug of a callback's" in [str(error) for error in stage.went_wrong_with]
     assert after.is_acknowledged
     assert stage.committed()["careless"] == 1
-    stage.fates.pop(0)  # Its process raised before it could answer.
+    stage.fates.pop(0)  # Skip this call in `verify`: it raised an exception and got no answer.
     stage.verify()
 
 
@@ -643,7 +647,7 @@ def test_a_bug_in_apply_stops_the_process_loudly_and_only_where_it_is(stage):
 def test_what_is_no_command_never_reaches_the_log(stage):
     """R7 (D7). A member forwards garbage, or a command that only a newer version knows.
 
-    In the log, it would stop every node at every start.
+    If such a command reached the log, every node would crash on it at every start.
     """
     leader = stage.form()
     follower, _ = stage.others(leader)
@@ -719,12 +723,13 @@ def test_an_answer_to_an_earlier_request_reaches_no_later_one_after_a_restart(ma
         assert stage.committed()["new"] == 0
         committed_old += stage.committed()["old"]
         stage.verify()
-    assert committed_old  # Otherwise there was no old answer to confuse.
+    # The test proves nothing unless the old command was committed in at least one run.
+    assert committed_old
 
 
 @pytest.mark.parametrize("reached", ["another follower", "nobody"])
 def test_a_forwarded_command_whose_leader_died_is_told_its_true_end(stage, reached):
-    """R20 (D8). The leader accepts a follower's command, and dies before the follower knows.
+    """R20 (D8). The leader accepts a forwarded command and dies before it replies to the follower.
 
     pysyncobj 0.3.17: reports LEADER_CHANGED, although the command was applied.
     """
@@ -818,7 +823,7 @@ def test_a_change_asked_of_a_follower_is_no_surer_than_its_leader(stage):
 
 
 def test_no_commit_index_is_trusted_beyond_the_log(make_stage):
-    """R11 (D5). All nodes lose power while a generation is written but not yet synced.
+    """R11 (D5). All nodes lose power after a batch of entries is written but before it is synced.
 
     pysyncobj 0.3.17: its commit index is 12 after the restart, but its log ends at 7; the isolated
     leader reports SUCCESS for a command that no other node has.
@@ -873,7 +878,8 @@ def test_a_wiped_disk_neither_votes_nor_counts(stage):
     leader = stage.wait_leader(stage.nodes)
     assert stage.has(leader, acknowledged)
     stage.verify()
-    stage.wait(lambda: engine(wiped).is_member, within=5.0)  # Has caught up with its new disk.
+    # The wiped node becomes a member again once it has caught up.
+    stage.wait(lambda: engine(wiped).is_member, within=5.0)
 
 
 def test_a_change_that_may_be_undone_is_not_taken_for_done(stage):

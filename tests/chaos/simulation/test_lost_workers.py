@@ -1,4 +1,4 @@
-"""The rules for silent workers, on hand-made events: each violation is detected."""
+"""The checks for unresponsive workers detect each violation in a synthetic series of events."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LEASE_MS = 15_000
 
 
 class Told:
-    """Passes events to the rules one by one, and returns the violated rules."""
+    """Feeds events to the `Losses` checker one by one, and returns the violated invariants."""
 
     def __init__(self, version: int = IN_FORCE_FROM) -> None:
         self.machine = StateMachine(lease_ms=LEASE_MS)
@@ -32,13 +32,13 @@ class Told:
         self.losses.before()
 
     def tell(self, kind: str, task: str | None = None, error: str | None = None) -> list[str]:
-        """Return the rules that are violated if this happens now to `worker` and the task."""
+        """Pass one event about `worker` and *task* to the checker. Return its violations."""
         now_ms = self.machine.cluster_time_ms
         event = Event(1, 1, 1, now_ms, kind, task_id=task, worker_id="worker", error=error)
         return [rule for rule, _ in self.losses.happened(event)]
 
     def lose(self, *tasks: str) -> None:
-        """Lease these tasks to the worker, and declare it lost with them one lease later."""
+        """Lease *tasks* to the worker, let the lease time pass, and declare the worker lost."""
         for task in tasks:
             self.tell("leased", task)
         self.pass_to(self.machine.cluster_time_ms + LEASE_MS)

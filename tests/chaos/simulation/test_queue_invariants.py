@@ -1,4 +1,4 @@
-"""The rules for queues, keys and workers, on hand-made entries: each violation is detected."""
+"""The checks for queues, keys and workers detect each violation in synthetic log entries."""
 
 from __future__ import annotations
 
@@ -123,7 +123,8 @@ def test_actions_on_what_matches_a_filter_break_nothing(log: Log) -> None:
 def test_an_action_that_leaves_something_is_seen(log: Log, action: OperationKind) -> None:
     log.entry(RaiseVersion(3), *a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
-    log.promises._places["b"].status = TaskStatus.PENDING  # As if it was missed.
+    # Pretend that the bulk action missed this task.
+    log.promises._places["b"].status = TaskStatus.PENDING
 
     assert log.entry(ActOnTasks("o", action, TaskFilter(status=TaskStatus.PENDING))) == [
         "a bulk operation covers every task it selects"

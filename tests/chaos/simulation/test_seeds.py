@@ -17,7 +17,7 @@ SEEDS = [
     *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_004, 1_012)),
 ]
 
-# Bugs that few seeds detect. For all bugs, run `quorate chaos bugs`.
+# Bugs that are found within a few seeds. To test all bugs, run `quorate chaos bugs`.
 QUICK = (
     "clock-read-in-apply",
     "cluster-time-jumps",
@@ -47,7 +47,7 @@ def test_the_promises_hold(seed: int) -> None:
 
 @pytest.mark.slow
 def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
-    """Killed processes leave nothing behind that Python would warn about."""
+    """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     runs = [
         subprocess.run(
             [sys.executable, "-W", "error", "-c", TRACE, "0", "1", "4", "9"],

@@ -134,6 +134,9 @@ def rules_broken_by_a_reset(make: MakeStock, seed: int) -> set[str]:
 
 
 def is_truncated(stock: StockCluster, node: StockNode, held: int) -> bool:
-    """Whether all payloads are acknowledged but *node*, needed for a majority, lacks some."""
+    """Whether *node* lacks entries although all 40 payloads were acknowledged.
+
+    The leader needed *node* for its majority, so *node* must have stored them earlier.
+    """
     assert node.engine is not None
     return len(stock.acknowledged) == 40 and len(node.engine.log) < held + 40

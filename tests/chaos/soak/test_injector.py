@@ -1,4 +1,4 @@
-"""The injector follows the schedule, and delays faults that must not overlap with a late one."""
+"""The injector follows the schedule, but delays a fault while a conflicting one is active."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ UNPLUGGED = Planned(0.0, 0.0, "unplugged", Role.LEADER, 0.0)
 
 
 async def run(lab: SlowLab, *schedule: Planned) -> Injector:
-    injector = Injector(lab)  # type: ignore[arg-type]  # The part of a lab that it works with.
+    injector = Injector(lab)  # type: ignore[arg-type]  # The fake has all that `Injector` uses.
     async with asyncio.timeout(TIMEOUT_SECONDS):
         running = asyncio.create_task(injector.run(schedule, began=lab.now()))
         if RESTART in schedule:

@@ -1,6 +1,6 @@
-"""A short soak on real processes holds, its faults have an effect, and its output is complete.
+"""A short soak test on real processes passes, with effective faults and complete output.
 
-It takes a minute or two: `QUORATE_TEST_EXPERIMENTS=1` runs it, as CI does.
+It takes a minute or two, so it runs only with `QUORATE_TEST_EXPERIMENTS=1`, which CI sets.
 """
 
 from __future__ import annotations

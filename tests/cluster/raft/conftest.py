@@ -97,7 +97,7 @@ class Member:
                 await self.moved.wait()
 
     async def turn(self) -> None:
-        """Wait until the driver has finished its current or next turn."""
+        """Wait until the driver has finished the current or next iteration of its loop."""
         self.moved.clear()
         await self.moved.wait()
 

@@ -26,7 +26,7 @@ class Outbox(EngineHooks):
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:  # noqa: ARG002
         self.sent.append((peer, message))
 
-    def is_congested(self, peer: str) -> bool:  # noqa: ARG002 - the interface's
+    def is_congested(self, peer: str) -> bool:  # noqa: ARG002 - Required by the interface.
         return False
 
     def needs_snapshot(self, peer: str) -> None:

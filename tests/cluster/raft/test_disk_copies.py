@@ -1,4 +1,4 @@
-"""Disks restored from older copies: what nodes remember of disks, exchange, and do about them."""
+"""How nodes detect that a disk was restored from an older copy, and how they react."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ NOTHING = Held()
 
 
 def started(*tokens: str) -> Memory:
-    """The records of a disk from which a node has started once for each token."""
+    """The `Memory` of a node that has been started once for each of *tokens*."""
     memory = Memory(*DISK)
     for token in tokens:
         memory.begin(token)
     return memory
 
 
-# What nodes remember of disks.
+# The records that nodes keep about their own and each other's disks.
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def node(make_stand: MakeStand) -> Stand:
 def tell(
     stand: Stand, held: Held, *, term: int = 1, end: Position = (1, 9), by: str = "node2"
 ) -> None:
-    """Send the node a member's record of the node's disk."""
+    """Deliver a message in which the member *by* reports what it knows about this node's disk."""
     stand.engine.told(by, end, NOTHING, [DiskRecord(*DISK, 1, "a", term, held)])
 
 

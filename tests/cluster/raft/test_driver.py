@@ -150,7 +150,8 @@ async def test_a_leader_whose_disk_stands_still_for_long_is_succeeded(
 
     async with asyncio.timeout(10):
         while leader.engine.is_leader:
-            # Reads send heartbeats, but these must not keep it leading.
+            # Reads trigger heartbeats. Sending these must not prevent the leader from stepping
+            # down.
             leader.engine.begin_round()
             await leader.turn()
     await one.until(lambda: one.engine.is_leader or other.engine.is_leader)
@@ -210,7 +211,8 @@ async def test_entries_leave_before_the_leader_has_them_but_no_word_of_their_com
     leader = await members.leader()
     followers = members.followers(leader)
     for follower in members.followers(leader):
-        leader.engine.note_clients(follower.node_id)  # So it gets each entry at once.
+        # The leader sends each entry immediately to followers that have clients.
+        leader.engine.note_clients(follower.node_id)
     synced = hold_up_the_disk(leader)
 
     index, _ = leader.append(b"sent ahead")
@@ -282,7 +284,8 @@ async def test_a_name_that_is_no_hosts_keeps_only_its_own_node_away(group: MakeG
     members = await group(3)
     leader = await members.leader()
 
-    leader.driver.learn("node9", f"{'x' * 100}:7600")  # Labels of host names are shorter.
+    # This host name is invalid, because a DNS label has at most 63 characters.
+    leader.driver.learn("node9", f"{'x' * 100}:7600")
     leader.append(b"still here")
 
     for member in members.members.values():

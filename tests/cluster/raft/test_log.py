@@ -48,7 +48,7 @@ def sync(log: Log) -> None:
 
 
 def fill(log: Log, start: int, stop: int, term: int = 1) -> None:
-    """Write each entry as a separate generation."""
+    """Append the entries from *start* to before *stop*, and sync the log after each one."""
     for index in range(start, stop):
         log.add(b"command %d" % index, index, term)
         sync(log)
@@ -122,7 +122,8 @@ def test_a_truncation_during_a_write_does_not_make_the_new_tail_durable(disk: Di
 def test_plain_is_a_generation_of_nothing_but_the_machines_entries(
     disk: Disk, change: Callable[[Log], None], is_plain: bool
 ) -> None:
-    log = disk.reopen(segment_bytes=1)  # Each generation begins a segment, which repeats the vote.
+    # With this size, every sync starts a new segment, and each segment repeats the vote.
+    log = disk.reopen(segment_bytes=1)
     fill(log, 1, 3)
 
     log.add(REGULAR + b"one", 3, 1)
@@ -291,7 +292,7 @@ def test_every_directory_that_a_new_log_makes_is_durable(
 
 
 def fill_regular(log: Log, start: int, stop: int, term: int = 1) -> list[tuple[bytes, int, int]]:
-    """Write entries for the state machine, two in each generation."""
+    """Append state machine entries, and sync the log after every second entry."""
     entries = [(REGULAR + bytes([at, term]) * 50, at, term) for at in range(start, stop)]
     for entry in entries:
         log.add(*entry)

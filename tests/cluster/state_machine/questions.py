@@ -56,7 +56,7 @@ OPERATION_IDS = ("o0", "o1", "o2", "o3")
 OPERATIONS = st.sampled_from(OPERATION_IDS)
 TOKENS = st.integers(0, 20)
 RESULTS = st.sampled_from([b"", b"1"])
-SOME = st.integers(0, 11)  # An index into the existing ones.
+SOME = st.integers(0, 11)  # An index that selects an existing item, such as a task.
 
 POLICIES = st.builds(
     Policy,

@@ -359,7 +359,8 @@ class Reference(Rules):
 
     def tick(self, _command):
         self.do_what_is_due()
-        return Ticked  # The number of units depends on the implementation.
+        # Only the reply's type is compared. The amount of work depends on the implementation.
+        return Ticked
 
     def suspend_node(self, command):
         is_news = command.node not in self.suspended and self.is_served_by(command.node)

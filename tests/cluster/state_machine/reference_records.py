@@ -14,13 +14,14 @@ from quorate.cluster.state_machine.new_task import Extras, Kind, NewTask, Policy
 WAITING = ("scheduled", "pending", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")
 AGEING_MS = 300_000
-MOMENTS = 1_000_000  # Per millisecond, so that no two tasks arrive at the same time.
+# Each millisecond is divided into this many steps, so that every task has a unique arrival time.
+MOMENTS = 1_000_000
 
 
 @dataclass(eq=False)
 class KnownTask:
     new: NewTask  # As submitted.
-    kind: Kind  # With the options of its type applied.
+    kind: Kind  # The task's settings, with the defaults of its task type applied.
     status: str
     number: int
     created_ms: int
@@ -71,7 +72,7 @@ class KnownWorker:
     epoch_token: int = 0
     asked: int = 0
     is_standing: bool = False
-    wanted: int = 0  # How many more tasks the worker gets from an offer of a long poll.
+    wanted: int = 0  # How many more tasks the worker's current long poll may receive.
     held: dict[int, KnownTask] = field(default_factory=dict)
     newest_token: int = 0
     processed: int = 0
@@ -101,7 +102,8 @@ class KnownWorker:
 class KnownOperation:
     id: str
     meaning: tuple[str, str | None, str | None]
-    meant: list[tuple[KnownTask, int]]  # Each task with its value of `came` at that time.
+    # The selected tasks, each with its `came` value from when the operation started.
+    meant: list[tuple[KnownTask, int]]
     total: int
     done: int = 0
     finished_ms: int | None = None
@@ -116,16 +118,18 @@ class Known:
         self.cluster_ms = 0
         self.wall_ms = 0
         self.grace_ms = 0
-        self.count = 0  # For tasks, workers and heartbeats.
+        self.count = 0  # One counter that numbers tasks, workers and heartbeats.
         self.newest_token = 0
         self.newest_moment = 0
         self.completed_ever = 0
         self.tasks: dict[str, KnownTask] = {}
         self.workers: dict[str, KnownWorker] = {}
         self.operations: dict[str, KnownOperation] = {}
-        self.keys: dict[str, tuple[bytes, str, int]] = {}  # Body, task id and end.
+        # For each idempotency key: the body, the task id and the expiry time.
+        self.keys: dict[str, tuple[bytes, str, int]] = {}
         self.options: dict[str, TypeOptions] = {}  # By type.
-        self.reporting: list[KnownWorker] = []  # Who may get tasks ahead in this entry.
+        # The workers that reported an outcome in this log entry. Only they may prefetch tasks.
+        self.reporting: list[KnownWorker] = []
         self.paused: list[str] = []
         self.suspended: list[str] = []  # Nodes whose workers get no tasks.
         self.version = 1
@@ -217,7 +221,7 @@ class Known:
 
 
 def kind_of(new, options):
-    """The submitted kind, with the type's options where the submitter set none."""
+    """The submitted task's `Kind`, with unset options filled in from its task type's defaults."""
     if options is None:
         return new.kind
     taken = {}

@@ -10,7 +10,7 @@ HOUR_MS = 3_600_000
 
 
 class Rules(Known):
-    """Everything that follows from the records and the two clocks."""
+    """The state changes that the model makes on its own, such as timeouts and scheduling."""
 
     def do_what_is_due(self):
         self.end_what_runs_too_long()
@@ -73,7 +73,7 @@ class Rules(Known):
                 worker.deadline_ms = self.cluster_ms + HOUR_MS
 
     def charge(self, worker, is_alone):
-        """Since version 3, a loss is charged only to a task that ran alone."""
+        """Since version 3, a task is blamed for a lost worker only if it ran there alone."""
         if self.version >= 3:
             for task in worker.held.values():
                 task.killed = task.killed * task.is_suspect + is_alone
@@ -114,7 +114,7 @@ class Rules(Known):
             }[task.killed]
 
     def isolate(self):
-        """Run each suspect alone on a free worker, or reserve a worker that will be free."""
+        """Give each task that may have crashed a worker an idle worker, or reserve a busy one."""
         for task in self.suspects():
             serving = self.serving(task)
             free = [worker for worker in serving if self.is_free(worker)]
@@ -138,7 +138,7 @@ class Rules(Known):
                 worker.is_reserved = False
 
     def suspects(self):
-        """The waiting suspects that may run, by turn."""
+        """The pending, unpaused tasks that may have crashed a worker, in scheduling order."""
         waiting = [task for task in self.tasks.values() if task.status == "pending"]
         waiting = [task for task in waiting if task.kind.queue not in self.paused]
         return sorted((task for task in waiting if task.is_suspect), key=lambda task: task.turn)
@@ -155,7 +155,7 @@ class Rules(Known):
         return worker.free_slots() > 0 and not worker.held
 
     def first_ended(self):
-        """The task to evict next, if any has ended: dead letters last."""
+        """A list with the id of the next ended task to evict, if any. Dead letters go last."""
         ended = [task for task in self.tasks.values() if task.status in ENDED]
         ended.sort(key=lambda task: (task.status == "failed", task.came))
         return [task.new.id for task in ended[:1]]
@@ -181,7 +181,10 @@ class Rules(Known):
             operation.finished_ms = self.cluster_ms
 
     def act(self, kind, task, came, wanted):
-        """Do *kind* to a task that matches. False if it does not, or if that is impossible."""
+        """Apply the action *kind* to *task*, and return whether it was applied.
+
+        The task must match the filter *wanted*, and its status must allow the action.
+        """
         is_same = task.status not in ENDED or task.came == came
         if not is_same or not matches(task, wanted, self.offset_ms):
             return False
@@ -347,7 +350,7 @@ class Rules(Known):
         self.retry_after(task, backoff.initial_ms * 2 ** (task.attempts - 1))
 
     def fail_unstarted(self, task, error, worker):
-        """Retry for ten minutes; these runs are not attempts."""
+        """Retry a task that could not start, for up to ten minutes, without using its attempts."""
         task.killed = 0
         task.error = error
         if task.is_to_cancel:
@@ -381,12 +384,12 @@ class Rules(Known):
 
 
 def runs_one(worker):
-    """Whether the worker runs a suspect."""
+    """Whether the worker runs a task that is suspected of having crashed a worker."""
     return any(task.is_suspect for task in worker.held.values())
 
 
 def is_getting_free(worker):
-    """Whether a worker is reserved for a suspect that it has not got yet."""
+    """Whether a busy worker is being drained so that it can run a suspect task alone."""
     is_busy = worker.held and not runs_one(worker) and worker.blocked < worker.slots
     return worker.is_reserved and is_busy
 
@@ -406,7 +409,7 @@ def matches(task, wanted, offset_ms):
         and wanted.worker_id in (None, task.worker_id)
         # The model has no schedules, and its workers state no version of their code.
         and (wanted.code_version, wanted.schedule) == (None, None)
-        and (wanted.tenant, wanted.key) == (None, None)  # Nor has it tenants or keys.
+        and (wanted.tenant, wanted.key) == (None, None)  # The model has no tenants or keys.
         and is_within(task.created_ms, offset_ms, wanted.created_from_ms, wanted.created_before_ms)
         and is_within(
             task.finished_ms, offset_ms, wanted.finished_from_ms, wanted.finished_before_ms
@@ -422,7 +425,7 @@ def has_error(task, pattern):
 
 
 def is_within(wall_ms, offset_ms, earliest_ms, end_ms):
-    """Whether a time is in the period; a time that is not set is only in an unlimited one."""
+    """Whether *wall_ms* is in the period. None matches only if the period has no bounds."""
     if wall_ms is None:
         return earliest_ms is end_ms is None
     date_ms = wall_ms + offset_ms

@@ -1,7 +1,7 @@
-"""Applies a generated log to a state machine and returns the result, byte for byte.
+"""Applies a generated log to a state machine, so that results can be compared byte for byte.
 
-As a program it prints the result, to compare processes with different hash seeds:
-`python -m tests.cluster.state_machine.replaying`.
+`python -m tests.cluster.state_machine.replaying` prints the result. Tests use this command to
+compare processes with different hash seeds.
 """
 
 from __future__ import annotations
@@ -69,4 +69,4 @@ def replay(log: Iterable[bytes]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(replay(entries(random.Random(SEED), ENTRIES))))  # noqa: T201 - to its parent.
+    print(json.dumps(replay(entries(random.Random(SEED), ENTRIES))))  # noqa: T201 - Tests read it.

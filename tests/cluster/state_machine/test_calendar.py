@@ -1,4 +1,4 @@
-"""Dates are kept when clocks are set back, and delays do not change."""
+"""If clocks are set back, a task still runs on its date, and a delay keeps its length."""
 
 import pytest
 
@@ -10,7 +10,7 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture
 def calendar(driver):
-    """A state machine with the rules that support calendar time."""
+    """A state machine at version 3, which supports calendar time."""
     driver.do(RaiseVersion(3))
     return driver
 

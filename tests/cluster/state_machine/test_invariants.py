@@ -24,7 +24,10 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 
 @pytest.fixture
 def state(driver):
-    """A running, a waiting, a retrying, a failed and an unserved task; two workers, one lost."""
+    """A state with five tasks and two workers, one of which is lost.
+
+    One task is running, one waiting, one retrying and one failed. No worker can run the fifth.
+    """
     driver.register("gone")
     driver.after(15_000)
     driver.worker("w", slots=2)

@@ -1,4 +1,4 @@
-"""The same log gives the same bytes: twice, from a snapshot of any entry, with any hash seed."""
+"""Replaying a log always gives the same bytes, from any snapshot and with any hash seed."""
 
 import json
 import os
@@ -75,8 +75,8 @@ def test_the_log_fills_the_memory(replayed):
 @pytest.mark.slow
 @settings(max_examples=max(1, EXAMPLES // 10), deadline=None)
 @given(seed=st.integers(0, 2**32), units=st.sampled_from([1, 2, 5, 1_000]))
-@example(seed=2568, units=2)  # A rate opens for a queue partition that has no tasks.
-@example(seed=294, units=1)  # A schedule gets an open task while a queued moment is due.
+@example(seed=2568, units=2)  # A rate limit unblocks a queue partition that has no tasks.
+@example(seed=294, units=1)  # A schedule gains an unfinished task while a queued run is due.
 def test_a_copy_taken_after_any_entry_goes_on_as_the_machine_does(seed, units):
     with pytest.MonkeyPatch.context() as patch:
         # A low limit leaves much work for the next entry.

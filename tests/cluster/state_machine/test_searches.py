@@ -37,7 +37,7 @@ def groups(driver, cursor=None, **wanted):
 
 
 def all_steps(driver, make):
-    """The answers to a query that is repeated from each cursor."""
+    """Run a paginated query to its end, and return all its pages."""
     answers = [driver.machine.answer(make(None))]
     while answers[-1].next is not None:
         answers.append(driver.machine.answer(make(answers[-1].next)))
@@ -120,7 +120,8 @@ def test_failures_are_counted_in_steps_of_time(driver):
     assert steps(last_ms + FAILURE_STEP_MS) == [("u", (0, 0, 1)), ("t", (2, 0, 0))]
     assert steps(last_ms + 1 + FAILURE_STEP_MS) == [("u", (0, 1, 0)), ("t", (2, 0, 0))]
     assert steps(last_ms + FAILURE_STEPS * FAILURE_STEP_MS)[1] == ("t", (0, 0, 0))
-    assert steps(0) == [("u", (0, 0, 1)), ("t", (0, 0, 2))]  # A clock that is behind.
+    # The query's time is earlier than the failures, as if the caller's clock were behind.
+    assert steps(0) == [("u", (0, 0, 1)), ("t", (0, 0, 2))]
 
 
 def test_failures_are_counted_in_several_answers(driver, monkeypatch):

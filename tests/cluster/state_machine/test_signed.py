@@ -1,4 +1,4 @@
-"""Events say who caused them by a manual action."""
+"""An event that was caused by a manual action records who took that action."""
 
 import pytest
 

@@ -379,7 +379,7 @@ class Clients(RuleBasedStateMachine):
 
 
 def essence_of(reply):
-    """The reply without sentences and details of the implementation."""
+    """Reduce a reply to what the model predicts, without messages or implementation details."""
     if isinstance(reply, Refused):
         assert reply.detail
         return reply.refusal

@@ -18,7 +18,7 @@ from tests.cluster.state_machine.workload import entries
 
 
 def told(driver, task_id="a"):
-    """Each entry in one or two words."""
+    """The task's timeline, with each entry shortened to one or two words."""
     timeline = driver.machine.answer(Timeline(task_id))
     return [
         " ".join(str(part) for part in (entry.kind, *entry[5:]) if part is not None)

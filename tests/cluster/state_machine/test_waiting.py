@@ -1,4 +1,4 @@
-"""Why a task waits, in a word and in a sentence."""
+"""The reason why a task is waiting, as a one-word code and as a readable message."""
 
 from quorate.cluster.state_machine.commands import Cancel, Drain, Heartbeat, RaiseVersion, Suspend
 from quorate.cluster.state_machine.queries import Count

@@ -194,7 +194,7 @@ def definition(rng: random.Random, name: str) -> Definition:
 
 
 def plan_schedules(rng: random.Random, machine: StateMachine) -> PlanSchedules:
-    """The next moments, as a leader computes them. They may be in the past."""
+    """Plan the next due times of schedules, as a leader does. The times may be in the past."""
     plans = []
     for each in machine.answer(ListUnplanned(10)):
         every_ms = each.timing.every_ms or 0

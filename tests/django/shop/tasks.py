@@ -19,7 +19,7 @@ class OutOfStock(Exception):
 
 @task
 def confirm(order_id, *, note=""):
-    """Confirm an order, and say which."""
+    """Confirm an order, and return its item and the note."""
     order = Order.objects.get(pk=order_id)
     order.is_confirmed = True
     order.save()

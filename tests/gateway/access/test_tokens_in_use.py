@@ -1,4 +1,4 @@
-"""What a caller with a token may see and do, and that this ends when the token is revoked."""
+"""What a token allows a caller to see and do. Revoking the token ends this access."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ async def test_events_say_who_did_something(guarded: Guarded, web: aiohttp.Clien
                 seen[event["kind"]] = event["by"]
 
     assert seen == {
-        "submitted": None,  # The task has its submitter.
+        "submitted": None,  # The submitter is recorded in the task, not in this event.
         "cancelled": "ann",
         "ready": "ann",
         "queue_paused": "ann",
@@ -108,7 +108,7 @@ async def test_a_stream_of_events_ends_when_its_token_is_revoked(
 
 
 class Team:
-    """What the caller sees with a token for some queues."""
+    """An HTTP client whose token is restricted to some queues."""
 
     def __init__(self, web: aiohttp.ClientSession, token: str) -> None:
         self._web = web
@@ -291,7 +291,7 @@ async def test_tokens_appear_nowhere(
     files = tmp_path_factory.getbasetemp().glob("node1*/data/**/*")
     stored = b"".join(path.read_bytes() for path in files if path.is_file())
 
-    assert "secretive" in seen  # It is the name that appears.
+    assert "secretive" in seen  # The token's name is visible, but the token itself is not.
     assert token not in seen
     assert token.encode() not in stored
     assert b"secretive" in stored

@@ -1,4 +1,4 @@
-"""A node that everybody can use says so."""
+"""A node logs a warning if other hosts can use it without a token."""
 
 from __future__ import annotations
 

@@ -135,7 +135,7 @@ async def test_a_conflict_takes_nothing(http: aiohttp.ClientSession, queue: str)
 async def test_one_body_twice_in_a_batch_is_one_task(
     http: aiohttp.ClientSession, queue: str
 ) -> None:
-    """The order of the members does not matter, as in two separate submissions."""
+    """Bodies that differ only in key order are equal, just as in two separate submissions."""
     id_ = new_id()
     one, other = ({"a": 1, "b": [2]}, {"b": [2], "a": 1})
 

@@ -95,7 +95,7 @@ async def test_what_the_log_no_longer_has_is_gone_and_its_first_entry_is_named(
     for _ in range(3):
         await submitted(http, queue)
     settings = dataclasses.replace(replica.settings, tail_entries=1)
-    # These settings say how much log is kept before a snapshot.
+    # `tail_entries` sets how many log entries from before a snapshot are kept.
     replica._snapshots._settings = settings
     await asyncio.shield(replica._snapshots.take())
 

@@ -84,7 +84,7 @@ async def opened(
 async def refused(
     http: aiohttp.ClientSession, headers: dict[str, str] | None = None, **query: str
 ) -> dict[str, Any]:
-    """The problem in the answer, if the node refuses to start the stream."""
+    """Request an event stream that the node refuses, and return the body of the error."""
     async with asyncio.timeout(20), http.get("/events", params=query, headers=headers) as answer:
         problem: dict[str, Any] = await answer.json(content_type=None)
         assert answer.status == problem["status"]

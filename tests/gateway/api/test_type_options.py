@@ -1,4 +1,4 @@
-"""Requests that need later rules, while the cluster still uses the rules of version 2."""
+"""Requests that need a newer state machine version while the cluster is still at version 2."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def greet(_context: Context, name: str) -> str:
 
 @pytest.fixture(params=[2])
 async def replica(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Replica]:
-    """A node of a cluster that switches to the newest rules shortly after its start."""
+    """A node that raises its state machine to the newest version shortly after it starts."""
     settings = ReplicaSettings(
         node_id="n1",
         members={"n1": "127.0.0.1:0"},

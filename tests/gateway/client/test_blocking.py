@@ -176,7 +176,7 @@ def test_a_forked_process_may_close_the_client_of_its_parent(small_cluster: list
 def status_in_fork(work: Callable[[], object]) -> int:
     """Run *work* in a forked process: 0 if it returned, 1 if it raised, otherwise a signal."""
     child = os.fork()
-    if child == 0:  # pragma: no cover - In the child, which reports and is gone.
+    if child == 0:  # pragma: no cover - Runs only in the forked child.
         signal.alarm(20)  # Kill the child if it hangs.
         try:
             work()

@@ -52,7 +52,7 @@ async def frozen(request: pytest.FixtureRequest) -> AsyncIterator[Frozen]:
 
 @pytest.fixture(autouse=True)
 def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the timeouts: a silent node is noticed soon, but only after the patience is over."""
+    """Shorten the timeouts for silent nodes, but keep them above the client's retry deadline."""
     monkeypatch.setattr(events, "SILENCE_SECONDS", 0.3)
     monkeypatch.setattr(events, "ANSWER_SECONDS", 0.3)
 

@@ -207,7 +207,7 @@ async def test_a_moment_is_given_with_its_time_zone(client: Client, queue: str) 
 
     assert (await handle.task())["run_at"] == "2999-01-02T01:00:00.000Z"
     with pytest.raises(ValueError, match="no time zone"):
-        await client.submit("a", 1, run_at=datetime(2999, 1, 2))  # noqa: DTZ001 - That is the point.
+        await client.submit("a", 1, run_at=datetime(2999, 1, 2))  # noqa: DTZ001 - Naive on purpose.
 
 
 async def test_a_trace_goes_along(url: str, queue: str) -> None:
@@ -247,7 +247,7 @@ async def test_more_may_wait_than_a_node_lets_wait_at_once(
         given = await lease(client, queue)
         await client.complete(given["id"], given["lease_token"], "the last one's")
 
-        # Half of the time that the other waits take without this interruption.
+        # Without this interruption, the other waits would take twice as long as this timeout.
         async with asyncio.timeout(15):
             assert await waiting[-1] == "the last one's"
         for one in waiting:

@@ -16,7 +16,7 @@ ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 async def heard_by_a_server_that_hangs_up(
     method: str, middlewares: Iterable[aiohttp.ClientMiddlewareType]
 ) -> list[str]:
-    """The methods that a server gets if it closes the connection after the second request."""
+    """Return the HTTP methods received by a server that disconnects after the second request."""
     heard: list[str] = []
 
     async def serve_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -22,7 +22,7 @@ def write(_context: schemathesis.SerializationContext, value: Any) -> bytes:
 
 
 def _with_smaller_numbers(value: Any) -> Any:
-    """Replace integers that msgpack does not have, which free JSON values may contain."""
+    """Clamp integers to the range of msgpack. Generated JSON values may contain larger ones."""
     if isinstance(value, dict):
         return {name: _with_smaller_numbers(each) for name, each in value.items()}
     if isinstance(value, list):

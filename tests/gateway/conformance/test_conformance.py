@@ -25,12 +25,13 @@ HERE = Path(__file__).parent
 EXAMPLES = 5  # Random requests for each operation, in addition to the systematic ones.
 # These parameters would make hundreds of requests wait for nothing.
 WAITING = {"wait", "min_index"}
-# Streams never end, and a new member would be contacted at any generated address.
+# These paths are not tested. Streams never end, and adding a member would make the node connect to
+# a randomly generated address.
 LEFT_OUT = ("/connect", "/events", "/metrics", "/cluster/members", "/cluster/members/{id}")
 
 
 def described(url: str) -> dict[str, Any]:
-    """The node's own description, without parameters that make requests wait."""
+    """The node's OpenAPI document, without the parameters that make a request block."""
     with urllib.request.urlopen(f"{url}/openapi.json", timeout=10) as answer:  # noqa: S310 - Ours.
         document: dict[str, Any] = json.load(answer)
     document["paths"] = {
@@ -38,7 +39,7 @@ def described(url: str) -> dict[str, Any]:
     }
     for methods in document["paths"].values():
         for operation in methods.values():
-            # A schema cannot say that the header and the member of the same name must be equal.
+            # A header must equal the body field of the same name, which a schema cannot express.
             operation["parameters"] = [
                 each
                 for each in operation["parameters"]

@@ -1,4 +1,4 @@
-"""Pushing without events: the worker gets its tasks and orders by comparison with the state."""
+"""If events are missed, the gateway reads the state to find out what to push to a worker."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ WAIT_SECONDS = 10.0
 
 
 class Told:
-    """A `Pushing` that gets no events, and the frames that it sends."""
+    """Runs a `Pushing` without giving it any events, and collects the frames that it sends."""
 
     def __init__(self, replica: Replica, worker_id: str) -> None:
         self.replica = replica

@@ -226,7 +226,8 @@ async def test_a_newer_offer_outlives_the_connection_of_the_older(peer: Peer, qu
     await peer.connect()
     await peer.offer(2, 2)
     await old.close()
-    await peer.offer(3, 2)  # This is committed after the withdrawal by the old connection.
+    # This offer is committed after the old connection has withdrawn its offer.
+    await peer.offer(3, 2)
 
     task_id = await submit(peer, queue)
 

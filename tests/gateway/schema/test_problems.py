@@ -1,4 +1,4 @@
-"""Problems: every error that a response can have is in one table."""
+"""One table lists every error that the API can return."""
 
 from __future__ import annotations
 

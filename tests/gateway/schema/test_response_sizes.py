@@ -75,7 +75,10 @@ def frame_bytes(told: object) -> int:
 
 
 def short_of(taken: int) -> int:
-    """The largest limit in bytes of JSON that is too low for *taken* bytes of MessagePack."""
+    """The largest size limit that is too small for *taken* bytes of MessagePack.
+
+    The limit is measured in bytes of JSON.
+    """
     return (taken - 1) * 4 // 9
 
 

@@ -1,4 +1,4 @@
-"""Clients repeat a call without a response only if that cannot have a second effect."""
+"""Clients retry an unanswered call only if it is idempotent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The last hour of a node: what it counts, stores and copies from another node."""
+"""A node's statistics for the last hour: how it counts, stores and copies them between nodes."""
 
 from __future__ import annotations
 

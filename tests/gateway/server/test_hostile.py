@@ -41,7 +41,7 @@ async def healthy(
 
 
 async def problem_of(answer: aiohttp.ClientResponse) -> tuple[int, str]:
-    """The status and code of a response that must be a complete problem."""
+    """Check that the response is a complete problem+json error, and return its status and code."""
     assert answer.content_type == "application/problem+json"
     problem = await answer.json(content_type=None)
     assert problem["status"] == answer.status == KINDS[problem["code"]].status

@@ -52,7 +52,7 @@ async def readyz(http: aiohttp.ClientSession, status: int) -> Any:
 
 
 async def counters(http: aiohttp.ClientSession) -> dict[str, float]:
-    """All numbers of one scrape by name and, if there is one, first label."""
+    """Scrape the metrics. Each key is a metric's name, followed by its first label value if any."""
     async with http.get("/metrics") as answer:
         families = text_string_to_metric_families(await answer.text())
         return {

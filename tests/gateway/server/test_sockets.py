@@ -82,7 +82,8 @@ async def test_a_connection_that_was_answered_may_rest(
     async with connected(url) as resting, connected(url) as silent:
         resting.send(REQUEST)
         assert (await resting.answer())[0] == 200
-        # This connection is not older than the other one, and its time is over too.
+        # `silent` was opened after `resting`. Once it times out, `resting` has also been open for
+        # longer than the timeout.
         await silent.ended()
 
         resting.send(REQUEST)

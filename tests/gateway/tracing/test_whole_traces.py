@@ -50,7 +50,7 @@ def by_task(spans: list[Received]) -> dict[str, list[Received]]:
 
 
 def shape(spans: list[Received]) -> list[str]:
-    """The names of a complete trace's spans; if the trace is incomplete, its spans."""
+    """The sorted operation names of a trace. For an incomplete trace, its full spans instead."""
     (submit,) = (span for span in spans if not span.parent_id)
     ids = {(span.trace_id, span.parent_id or span.span_id) for span in spans}
     if ids != {(submit.trace_id, submit.span_id)}:
@@ -66,7 +66,7 @@ WHOLE = ("commit", "run", "submit", "wait")
     ("is_answering", "shapes"),
     [
         (False, {WHOLE}),
-        # The commits that the killed node has not sent yet are missing.
+        # A trace has no commit span if the node was killed before it exported that span.
         (True, {WHOLE, ("run", "submit", "wait")}),
     ],
     ids=["another-node-answers", "the-leader-answers"],

@@ -1,4 +1,4 @@
-"""Frames can be read back; anything else closes the connection with a reason."""
+"""Encoded frames decode unchanged. Invalid input closes the connection with an error message."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_a_call_whose_body_is_not_read_has_its_number(called: Called) -> None:
 
 
 def test_to_know_a_calls_number_nothing_of_it_is_built() -> None:
-    """To decode a million empty arrays instead of the name would block the event loop."""
+    """The name field holds a million empty arrays. Decoding them would block the event loop."""
     frame = msgpack.packb(["call", 1, [[]] * 1_000_000, {}])
 
     tracemalloc.start()

@@ -25,12 +25,12 @@ def rows(heading: str) -> dict[str, tuple[str, ...]]:
 
 
 def written(option: click.Parameter) -> str:
-    """The text with which the page should begin to describe the option's default."""
+    """The text that the option's documented default must start with."""
     if option.required:
         return "required"
     if isinstance(option, click.Option) and option.show_default:
         return f"`{str(option.default).removesuffix('.0')}`"
-    return ""  # There is no default, or it needs a sentence.
+    return ""  # The option has no default, or the page describes the default in prose.
 
 
 @pytest.mark.parametrize("name", ["node", "worker", "gateway", "up"])

@@ -74,7 +74,7 @@ def test_the_log_is_followed_command_by_command_until_ctrl_c(
     url = ("--url", small_cluster[0])
     with command_line.running("monitor", "--from-start", *url) as process:
         told = lines(process)
-        next(told)  # After the first line, the command also prints new commands.
+        next(told)  # Once `monitor` has printed a line, it is following the log.
         task_id = command_line.run("submit", "echo", '"a secret"', *url).stdout.strip()
         of_task = (line for line in told if task_id in line)
         submitted, completed = next(of_task), next(of_task)

@@ -32,7 +32,7 @@ def read(path: Path) -> str:
 async def restarting(
     directory: Path, restart: Callable[[str], Awaitable[str]]
 ) -> AsyncIterator[list[str]]:
-    """Restart the nodes that the command names. The context gets their names."""
+    """Restart each node when the command asks for it. Yield the list of restarted nodes."""
     asked, answered = directory / "asked", directory / "answered"
     os.mkfifo(asked)
     os.mkfifo(answered)

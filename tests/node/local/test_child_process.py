@@ -1,4 +1,4 @@
-"""One child process: all its output is read, and stopping it does not wait for others."""
+"""All output of a child process is read, and stopping it does not wait for its own children."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class Echo(Coordinator):
         if received_data == b"fail":
             raise ValueError("no such luck")
         if received_data == b"text":
-            return "text"  # type: ignore[return-value]  # What a learner may do.
+            return "text"  # type: ignore[return-value]  # A typical beginner's mistake.
         if received_data == b"exit":
             sys.exit(3)
         if received_data == b"mute":
@@ -88,7 +88,7 @@ class Echo(Coordinator):
 
 
 class Mute(Exception):
-    """Its text cannot be read."""
+    """An exception whose `__str__` raises an error."""
 
     def __str__(self) -> str:
         raise KeyError
@@ -460,7 +460,7 @@ def ask(coordinator: Coordinator, data: bytes, **settings: Any) -> bytes:
 
 @contextmanager
 def connected(coordinator: Coordinator) -> Iterator[socket.socket]:
-    """A client on which the test sends frames itself; the greeting is over."""
+    """A raw socket to the coordinator that has completed the handshake."""
     with socket.create_connection(coordinator.address) as client:
         frames.send(client, frames.hello())
         assert frames.receive(client, silence_seconds=10) == frames.hello()

@@ -1,4 +1,4 @@
-"""Handlers with the usual types of programs, for `test_everyday_values.py`.
+"""Handlers that take and return common Python types, for `test_everyday_values.py`.
 
 They are in a separate file because one of them runs in a process, which imports this file.
 """

@@ -1,4 +1,4 @@
-"""Handlers that do what usual programs do: fork, print, leak memory."""
+"""Handlers that do what ordinary programs do: fork, print, leak memory."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ def test_a_type_that_becomes_slow_is_dropped_after_few_runs() -> None:
 
 @pytest.fixture
 def wire() -> Wire:
-    """A worker with one slot that leases ahead. Task 1 runs; 2, 3 and 4 wait."""
+    """A worker with one slot that prefetches tasks. Task 1 is running, and tasks 2 to 4 wait."""
     wire = Wire(slots=1)
     wire.session.connected()
     wire.actions()

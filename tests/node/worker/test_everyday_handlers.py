@@ -1,4 +1,4 @@
-"""Handlers that do what usual programs do, in a real worker process."""
+"""Handlers that do everyday things, such as forking and printing, in a real worker process."""
 
 from __future__ import annotations
 

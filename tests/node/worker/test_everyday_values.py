@@ -198,7 +198,7 @@ def test_a_result_without_a_form_in_json_fails_and_names_its_type(client: Blocki
         client.submit(unspeakable).result(timeout=30)
 
 
-# Values that do not fit.
+# Values that do not match the handler's type annotations.
 
 
 @pytest.mark.parametrize(
@@ -276,7 +276,7 @@ def test_handlers_without_precise_annotations_get_the_data_as_it_is(
 
 
 def test_json_types_are_not_enforced(client: BlockingClient) -> None:
-    """Released versions did not enforce them, so programs may have inexact annotations."""
+    """Earlier releases did not enforce JSON types, so existing annotations may be inaccurate."""
     data: Any = [None, 1.5, {"a": "b"}]
 
     assert client.submit(inexact, *data).result(timeout=30) == data

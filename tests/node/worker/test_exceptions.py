@@ -61,7 +61,7 @@ def _deeper(levels: int) -> None:
 def caught(work: Callable[[], object]) -> BaseException:
     try:
         work()
-    except BaseException as error:  # noqa: BLE001 - It is what a test looks at.
+    except BaseException as error:  # noqa: BLE001 - The test inspects whatever was raised.
         return error
     raise AssertionError("nothing was raised")
 

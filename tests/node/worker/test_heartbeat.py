@@ -259,7 +259,7 @@ async def test_a_node_that_refuses_the_blocked_slots_gets_a_heartbeat_without_th
 
     async def answer(request: web.Request) -> web.Response:
         bodies.append(await request.json())
-        if bodies[-1].keys() > {"lease_tokens"}:  # Version 0.1 refuses unknown members.
+        if bodies[-1].keys() > {"lease_tokens"}:  # Version 0.1 rejects unknown fields.
             return web.json_response({"code": "invalid"}, status=422)
         return web.json_response({"cancel": [], "lost": [], "drain": False})
 

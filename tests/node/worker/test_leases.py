@@ -18,7 +18,7 @@ from quorate.node.worker.tasks import task
 from tests.node.working import working
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
-LONG_LEASE_SECONDS = 60.0  # No test waits for it.
+LONG_LEASE_SECONDS = 60.0  # Long enough that no lease expires during a test.
 END_SECONDS = 20.0
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
@@ -77,7 +77,7 @@ class Held:
 
 
 def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
-    """A worker's name with which it connects to *url* first."""
+    """Find a worker name that makes the worker try *url* before the other *urls*."""
 
     class Deaf:
         on_open = on_closed = on_pushed = on_answer = lambda *_: None

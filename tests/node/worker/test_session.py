@@ -28,7 +28,7 @@ class Wire:
         self.asked: list[Ask] = []
 
     def actions(self) -> list[Action]:
-        """The actions that the session requests now. Its calls can be answered after that."""
+        """Take the session's pending actions, and remember its calls so that `answer` works."""
         actions = self.session.take_actions()
         self.asked += [action for action in actions if isinstance(action, Ask)]
         return actions
@@ -50,7 +50,7 @@ class Wire:
         self.session.pushed("leased", leases)
 
     def order(self, **orders: Any) -> None:
-        """Send orders."""
+        """Push an `orders` message, which tells the worker to cancel or drop tasks, or drain."""
         self.session.pushed("orders", {"cancel": [], "lost": [], "drain": False} | orders)
 
     def reconnect(self) -> None:

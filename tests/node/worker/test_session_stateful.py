@@ -93,7 +93,8 @@ def _commands(name: str, body: Mapping[str, Any]) -> list[Command[Any]]:
         case "register":
             return [Register(worker_id, "w", ("default",), (), (), body["slots"], NODE)]
         case "offer":
-            # Always ask for tasks ahead: few histories are long enough for the worker to do it.
+            # Always request prefetching. Few generated tests run long enough for the worker to
+            # request it by itself.
             offer = Offer(
                 worker_id, body["epoch"], body["slots"], is_standing=True, ahead=(("t", 3),)
             )

@@ -17,7 +17,7 @@ from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.node.working import heartbeat_processes
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
-FIRST_LEASE_SECONDS = 15.0  # No lease ends earlier in a new cluster.
+FIRST_LEASE_SECONDS = 15.0  # In a new cluster, no lease expires before this time has passed.
 END_SECONDS = 40.0
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]

@@ -114,7 +114,7 @@ async def test_a_run_that_can_have_no_thread_fails_its_attempt(
 ) -> None:
     @task("threaded", max_attempts=1)
     def threaded(_context: Context, _data: Any) -> None:
-        """Only needs a thread."""
+        """Do nothing. The handler is synchronous, so the worker must start a thread for it."""
 
     def refuse(thread: threading.Thread) -> None:
         if thread.name.startswith("threaded"):

@@ -1,4 +1,4 @@
-"""A driver whose state machine uses the rules for limits, tenants and keys."""
+"""A test driver with a state machine version that supports limits, tenants and keys."""
 
 import pytest
 

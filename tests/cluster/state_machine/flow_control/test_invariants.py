@@ -22,7 +22,7 @@ API = (("api", 1),)
 
 @pytest.fixture
 def state(driver):
-    """Tasks that wait for a key, for a limit and for their tenant's turn, and a unique task."""
+    """A state with a unique task, and tasks held back by a key, a limit or tenant fairness."""
     driver.limit("api", concurrency=2, rate=Rate(1_000, 1_000, 9))
     driver.limit("own", concurrency=1, per_tenant=True)
     driver.queue("default", max_length=99, tenant_concurrency=2)
@@ -156,7 +156,8 @@ def test_a_copy_keeps_the_rates(driver):
 
 
 def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
-    monkeypatch.setattr(timers, "UNITS_MAX", 0)  # So that no match finishes.
+    # With no work budget, the scheduler cannot finish matching tasks to workers.
+    monkeypatch.setattr(timers, "UNITS_MAX", 0)
     driver.worker("w", 1)
     driver.submit("a", "b", limits=API)
 

@@ -80,7 +80,8 @@ class History:
         self.rng = random.Random(seed)
         self.driver = JudgedDriver()
         self.count = 0
-        self.recent = {}  # The newest task with a unique period, by queue and digest.
+        # The newest task that is unique for a period of time, by queue and digest.
+        self.recent = {}
 
     def step(self):
         running = self.driver.running()

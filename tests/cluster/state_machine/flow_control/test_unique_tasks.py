@@ -1,4 +1,4 @@
-"""A unique task is submitted only once while an equal task counts."""
+"""Submitting a unique task again creates no second task while the first one's uniqueness lasts."""
 
 from quorate.cluster.state_machine.commands import Cancel, Retry, Submit
 from quorate.cluster.state_machine.flow_control.records import UniqueAmong

@@ -80,7 +80,7 @@ def test_no_step_frees_more_than_a_block_of_those_that_wait(driver):
 def test_no_step_frees_more_than_a_page_of_tasks(driver):
     page = 1 << PAGE_BITS
     driver.submit(*(f"t{n}" for n in range(4 * page)))
-    # Each task has a reference to this kind.
+    # All tasks share this `Kind` object, so its reference count shows how many tasks are left.
     kind = driver.machine.state.task("default", "t0").kind
 
     held = [sys.getrefcount(kind) for _ in driver.machine.become(StateMachine())]

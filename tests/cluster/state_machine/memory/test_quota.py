@@ -19,7 +19,8 @@ from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 
-MEMORY_BYTES_MAX = 80_000  # One eighth is 10,000.
+# The quota's thresholds are multiples of one eighth of this limit, which is 10,000 bytes.
+MEMORY_BYTES_MAX = 80_000
 TASK = b"x" * 3_000
 
 

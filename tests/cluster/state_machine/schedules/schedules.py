@@ -1,4 +1,4 @@
-"""A driver with schedules, for which it plans moments as a leader does."""
+"""A test driver that computes the due times of schedules, as the leader of a cluster does."""
 
 from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.new_task import Kind
@@ -18,7 +18,7 @@ def definition(name="s", every_ms=MINUTE_MS, queue="default", payload=b"{}", **f
 
 
 class Planner(Driver):
-    """Each moment is a whole interval after the start."""
+    """A driver that plans due times at whole multiples of a schedule's interval from the start."""
 
     def __init__(self):
         super().__init__()
@@ -35,7 +35,7 @@ class Planner(Driver):
         return reply
 
     def plans(self, count=MOMENTS_MIN, **changes):
-        """A leader's plan for each schedule that needs moments. They may be in the past."""
+        """Plan due times, which may be in the past, for each schedule that needs more of them."""
         return [
             Plan(*each[:4], self.moments(each, count), is_last_known=False)._replace(**changes)
             for each in self.machine.answer(ListUnplanned(100))
@@ -52,7 +52,7 @@ class Planner(Driver):
         return self.do(PlanSchedules(tuple(self.plans(count, **changes))))
 
     def pass_time(self, ms):
-        """Advance the clocks and take what is due, with a leader that plans whenever needed."""
+        """Advance the clocks, run the due timers, and plan new due times as a leader would."""
         self.after(ms)
         while self.machine.unplanned_schedules:
             self.plan()
@@ -70,7 +70,7 @@ class Planner(Driver):
         return tuple(reversed(self.machine.answer(ListTasks(limit=1_000)).tasks))
 
     def minutes(self):
-        """The moments of all tasks, as minutes after the start."""
+        """The time that each task was scheduled for, in minutes after the start."""
         return [(task.run_at_ms - START_MS) / MINUTE_MS for task in self.tasks()]
 
     def counts(self, name="s"):

@@ -1,4 +1,4 @@
-"""Each moment gives exactly one task, unless a rule of its schedule says otherwise."""
+"""A schedule creates exactly one task for each due time, unless its settings say otherwise."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which tasks a worker gets beyond its slots, and what happens to them if it is lost."""
+"""Prefetching: the tasks that a worker leases beyond its slots, and what happens if it is lost."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.cluster.state_machine.conftest import Driver
 
 
 def join(driver: Driver, worker_id: str = "w", ahead: int = 2) -> None:
-    """Add a worker whose one slot runs a task with the worker's name."""
+    """Add a worker with one slot, and fill the slot with a task whose id is *worker_id*."""
     driver.register(worker_id)
     driver.do(Offer(worker_id, 1, 1, is_standing=True, ahead=(("t", ahead),)))
     driver.submit(worker_id)

@@ -164,7 +164,7 @@ def test_repeated_progress_keeps_a_session(driver):
 def test_a_result_does_not_bring_a_lost_worker_back(driver):
     driver.worker(slots=1_000)
     driver.submit(*(str(n) for n in range(1_000)))
-    driver.after(LEASE_MS)  # More leases than one entry can revoke.
+    driver.after(LEASE_MS)  # The worker is lost, with more leases than one log entry can revoke.
 
     driver.complete("999")
 

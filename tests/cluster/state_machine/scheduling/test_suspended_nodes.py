@@ -161,7 +161,7 @@ def test_a_node_with_many_workers_is_served_a_bounded_number_of_tasks_an_entry(
     machine.do(Resume("node1"))
     leased = kinds(machine).count("leased")
 
-    assert leased == 4  # One match after the command, one after the timers.
+    assert leased == 4  # The scheduler runs twice: after the command and after the timers.
     assert machine.machine.next_deadline().cluster_ms == machine.cluster_ms
     machine.after(0)
     assert kinds(machine).count("leased") == 2

@@ -249,7 +249,7 @@ def test_a_key_still_stands_for_its_task(driver):
 
 
 def fresh_of(machine):
-    """References to the sources of the next match; None for a removed one."""
+    """References to what the scheduler will examine next. A removed item appears as None."""
     groups, ready = machine.state.groups, machine.state.ready
     sub_queues = [
         sub_queue
@@ -263,7 +263,8 @@ def fresh_of(machine):
 
 
 def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
-    monkeypatch.setattr(timers, "UNITS_MAX", 0)  # So that no match finishes.
+    # With no work budget, the scheduler cannot finish matching tasks to workers.
+    monkeypatch.setattr(timers, "UNITS_MAX", 0)
     driver.worker("w", 1)
     driver.submit("a", "b")
 

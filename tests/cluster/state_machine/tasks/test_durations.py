@@ -15,7 +15,7 @@ from tests.cluster.state_machine.copying import copy_of
 
 @pytest.fixture
 def driver(driver):
-    """A driver under the newest rules, whose workers need no heartbeats."""
+    """A driver whose state machine records durations, and whose workers need no heartbeats."""
     driver.do(BeginTerm(lease_ms=100_000_000, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
     driver.do(RaiseVersion(COUNTED_FROM))
     return driver
@@ -26,7 +26,7 @@ def rows(driver):
 
 
 def counted(durations):
-    """The sum, and the bucket of each duration."""
+    """The total duration, and the upper bound of the histogram bucket of each duration."""
     total_ms, counts = durations
     bounds = [*BOUNDS_MS, None]
     return total_ms, [

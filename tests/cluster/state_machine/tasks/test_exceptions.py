@@ -1,4 +1,4 @@
-"""The exceptions of failed attempts: which are kept, for how long, and what they count for."""
+"""The exceptions of failed attempts: which are kept, for how long, and their memory cost."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.cluster.state_machine.copying import copy_of
 
 @pytest.fixture
 def running(driver):
-    """A driver whose task `a` runs, under the newest rules."""
+    """A driver with state machine version 3, in which the task `a` is running."""
     driver.do(RaiseVersion(3))
     driver.worker()
     driver.submit("a", max_attempts=100)

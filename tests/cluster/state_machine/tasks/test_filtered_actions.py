@@ -1,4 +1,4 @@
-"""Actions on all tasks that match a filter, a few per entry."""
+"""Bulk actions on all tasks that match a filter. Each log entry processes a few of the tasks."""
 
 import pytest
 

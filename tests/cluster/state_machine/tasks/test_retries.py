@@ -143,7 +143,7 @@ def test_jitter_differs_from_attempt_to_attempt():
 
 @pytest.fixture
 def deploying(driver):
-    """Two workers; the less loaded one could not start a task that may fail only once."""
+    """Two workers and a task with one attempt, which the less loaded worker failed to start."""
     driver.do(RaiseVersion(3))
     driver.worker("old")
     driver.worker("new", 2)

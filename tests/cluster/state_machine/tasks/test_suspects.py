@@ -1,4 +1,4 @@
-"""Tasks whose worker was lost: which task is charged, and how they run next."""
+"""When a worker is lost: which of its tasks is blamed, and how those tasks are run again."""
 
 import pytest
 
@@ -30,7 +30,7 @@ def driver(driver):
 
 
 def make_suspects(driver, *task_ids, **fields):
-    """Pause the queue `q`, and lose the worker that runs these tasks of the queue."""
+    """Run these tasks from the queue `q` on a worker that is then lost, and pause the queue."""
     driver.submit(*task_ids, queue="q", **fields)
     driver.worker("lost", slots=9, queues=("q",))
     driver.after(LEASE_MS)
@@ -47,7 +47,7 @@ def lose_with_what_they_get(driver, *worker_ids):
         driver.after(LEASE_MS)
 
 
-# Which task is charged.
+# Which task is blamed when a worker is lost.
 
 
 def test_a_task_that_kills_its_workers_fails_and_its_neighbours_do_not(driver):
@@ -114,7 +114,7 @@ def test_late_results_of_suspects_that_wait_are_taken(driver):
     assert driver.fail("a", 1).status == "retrying"
 
 
-# How a suspect runs.
+# How a task is scheduled while it is suspected of crashing its worker.
 
 
 def test_a_suspect_runs_alone_on_a_worker_with_many_slots(driver):
@@ -262,7 +262,7 @@ def test_a_worker_that_asks_for_nothing_does_not_hold_up_a_suspect(driver):
     assert driver.held("busy") == ["a"]
 
 
-# How suspicion ends.
+# When a task is no longer suspected of crashing its worker.
 
 
 @pytest.mark.parametrize(
@@ -322,7 +322,7 @@ def test_what_was_not_delivered_stays_a_suspect(driver):
     assert (driver.task("a").deliveries, driver.held()) == (3, ["a"])
 
 
-# What a suspect does not block.
+# A task that is suspected of crashing its worker must not hold up other work.
 
 
 def test_suspects_that_are_cancelled_or_purged_let_a_worker_go_on(driver):
