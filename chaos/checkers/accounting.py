@@ -34,7 +34,7 @@ class Account:
             yield f"{_tasks(self.unasked, 'refused')} run anyway"
 
     def told(self) -> str:
-        """Summarise the account in one line."""
+        """Summarise in one line what happened to the tasks."""
         ended = len(self.acknowledged) - sum(map(len, (self.lost, self.unfinished, self.unchecked)))
         parts = [f"{len(self.acknowledged)} tasks were acknowledged: {ended} have ended"]
         parts.append(f"{len(self.unfinished)} have not")
@@ -45,7 +45,7 @@ class Account:
 
 
 def account(evidence: Evidence) -> Account:
-    """Build the account from the clients' rows and the final status of the tasks."""
+    """Classify the submitted tasks, using the clients' history and each task's final status."""
     asked = [row for row in evidence.rows if row.f == "submit" and row.task_id is not None]
     acknowledged: dict[str, Row] = {}
     for row in sorted(asked, key=lambda row: row.returned):

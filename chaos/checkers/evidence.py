@@ -31,7 +31,7 @@ class Sight(NamedTuple):
     commit_index: int
     applied_index: int
     state_hash: str
-    hears: tuple[str, ...] = ()  # The other members that this node heard in the last second.
+    hears: tuple[str, ...] = ()  # The members that this node heard from in the last second.
     leader: str | None = None  # The leader that the node knows.
 
 

@@ -88,7 +88,7 @@ _TURN_SLACK_MS = 1_000
 
 
 class _Waiting(NamedTuple):
-    """A waiting task. Tasks are sorted by these fields; a sub-queue's first task is leased next."""
+    """A waiting task. Within a sub-queue, the task whose tuple sorts first is leased next."""
 
     turn_ms: int  # Time at which the wait began, minus five minutes per priority level.
     since: tuple[int, int]  # Log position at which the wait began.
@@ -109,7 +109,7 @@ def order(evidence: Evidence) -> Verdict:
     asked = _asked(evidence)
     sub_queues: dict[tuple[Any, ...], list[_Waiting]] = defaultdict(list)
     standing: dict[str, _Waiting] = {}
-    # The last wait of each task, because a released task returns to its old place in the queue.
+    # Remember each task's latest position in the queue, because a released task returns there.
     newest: dict[str, _Waiting] = {}
     leases = 0
     for event in evidence.events:

@@ -17,7 +17,8 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 
-CONFIGURATIONS_MAX = 200_000  # If one task needs more, the verdict is inconclusive.
+# If the search visits more states than this for one task, the verdict is inconclusive.
+CONFIGURATIONS_MAX = 200_000
 LIVE = frozenset({"scheduled", "blocked", "pending", "processing", "retrying"})
 
 
@@ -104,8 +105,8 @@ def _explain(rows: Sequence[Row]) -> bool | None:
         for number, row in enumerate(rows):
             if done >> number & 1 or row.invoked > first_return:
                 continue
-            # Most likely the task did not change by itself, which is the first of these states.
-            # Push that state last, so that the search tries it first.
+            # The first of these states assumes that the task did not change between requests. That
+            # is the most likely case, so push it last and the search tries it first.
             after = _steps(row, standing, are_workers_unseen=are_workers_unseen)
             stack.extend((done | 1 << number, each) for each in reversed(after))
     return False
@@ -201,7 +202,7 @@ def _smallest(rows: Sequence[Row]) -> Sequence[Row]:
     kept = list(rows)
     for row in rows:
         fewer = [each for each in kept if each is not row]
-        # Without the submission, every reply that shows the task would be a contradiction.
+        # Always keep the submission. Without it, any reply that shows the task would look wrong.
         if row.f != "submit" and _explain(fewer) is False:
             kept = fewer
     return kept

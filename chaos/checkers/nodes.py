@@ -58,7 +58,10 @@ def raft(evidence: Evidence) -> Verdict:
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:
-    """Return whether the node restarted with an empty disk in between. Its term may then fall."""
+    """Whether the node restarted with an empty disk between the two observations.
+
+    If it did, its term is allowed to decrease.
+    """
     return any(
         node == after.node and before.at <= at <= after.at for node, at in evidence.begun_anew
     )

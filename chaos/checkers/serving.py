@@ -18,7 +18,7 @@ PROBE = "probe"  # Process name of the writes that test a node after the last fa
 def liveness(evidence: Evidence) -> Verdict:
     """After the last fault, ten writes in a row succeed through every node, and queues drain."""
     if not evidence.nodes:
-        return inconclusive(0, "the run names no nodes")
+        return inconclusive(0, "no nodes were recorded for this run")
     by_node: dict[str, list[Row]] = defaultdict(list)
     for row in evidence.rows:
         if row.process.startswith(PROBE) and row.invoked >= evidence.healed:

@@ -1,4 +1,4 @@
-"""Checks on each task's life cycle, from the event stream and the clients' rows."""
+"""Checks each task's life cycle, using the event stream and the clients' recorded requests."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def conservation(evidence: Evidence) -> Verdict:
     by_status = Counter(status_of.values())
     if sum(by_status.values()) != submitted:
         return broken(submitted, f"{submitted} tasks submitted, {dict(by_status)} accounted for")
-    if not evidence.has_all_events:  # Tasks may have changed since the last event read.
+    if not evidence.has_all_events:  # Tasks may have changed after the last recorded event.
         return inconclusive(submitted, "the newest events were not read")
     for task_id, status in evidence.final.items():
         told = status_of.get(task_id)

@@ -31,7 +31,7 @@ class Verdict(NamedTuple):
     """One checker's result for one run."""
 
     status: Status
-    checked: int  # How many items were checked; 0 never counts as held.
+    checked: int  # How many items were checked. A `held` verdict needs at least one.
     why: str = ""
     witness: tuple[Any, ...] = ()  # The rows or events that prove the verdict, as few as possible.
 

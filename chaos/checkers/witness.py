@@ -90,7 +90,7 @@ def _complaint(row: Row, found: Sequence[Said]) -> str:
         return f"{row.f} was acknowledged, but is in no log"
     if row.index and not any(said.is_taken and said.index <= row.index for said in found):
         entry = found[0].index
-        return f"{row.f} was acknowledged at index {row.index}, but is only in entry {entry}"
+        return f"{row.f} was acknowledged at index {row.index}, but first appears in entry {entry}"
     return ""
 
 

@@ -24,7 +24,7 @@ async def method(lab: Lab) -> None:
         follower = next(node for node in lab.target.nodes if node != leader)
         await _one_is_cut_off(lab, leader, follower)
         await lab.observer.until(
-            "every node hears all others",
+            "every node reaches all others",
             lambda views: all(
                 sight and len(sight.hears) + 1 == len(views) for sight in views.values()
             ),

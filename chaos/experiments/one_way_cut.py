@@ -1,4 +1,4 @@
-"""The leader can send but not receive: its followers hear it, and it hears no replies."""
+"""The leader can send but not receive: its heartbeats arrive, but it gets no replies."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ async def method(lab: Lab) -> None:
 SHEET = Sheet(
     name="one-way-cut",
     question="The leader's heartbeats arrive, but it gets no replies. Does any node notice?",
-    prediction="The followers still hear their leader. Will they elect another one?",
+    prediction="The followers still hear from their leader. Will they elect another one?",
     explanation=(
-        "Followers that hear a leader start no election. So the leader itself must notice: it"
+        "Followers that get heartbeats start no election. So the leader itself must notice: it"
         " checks that a majority replies, and steps down after a second without those replies."
     ),
     method=method,

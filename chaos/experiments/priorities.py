@@ -38,7 +38,7 @@ async def method(lab: Lab) -> None:
     order = _leased(lab, priority_of)
     lab.say(f"priorities in the order of the leases: {_runs([priority_of[id_] for id_ in order])}")
     lab.expect(
-        "tasks with a higher priority are leased first, whenever they arrived",
+        "tasks with a higher priority are leased first, no matter when they arrived",
         _runs([priority_of[id_] for id_ in order]),
         is_met=all(priority_of[one] >= priority_of[next_] for one, next_ in pairwise(order)),
     )

@@ -1,4 +1,4 @@
-"""Five nodes in a ring: each hears only its two neighbours, and no two see the same majority."""
+"""Five nodes in a ring: each reaches only its two neighbours, so each sees its own majority."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def method(lab: Lab) -> None:
         await asyncio.sleep(2)
         before = _term(lab)
         async with lab.cut(
-            "each node hears only its neighbours", ring, ring_of_majorities(lab.target.nodes)
+            "each node reaches only its neighbours", ring, ring_of_majorities(lab.target.nodes)
         ):
             since = lab.now()
             await asyncio.sleep(CUT_SECONDS)
@@ -49,7 +49,7 @@ SHEET = Sheet(
     name="ring-of-majorities",
     question="Each of five nodes can reach only its two neighbours. Which node leads?",
     prediction=(
-        "Every node sees a majority, but no two see the same one. Two nodes do not hear the"
+        "Every node sees a majority, but no two see the same one. Two nodes cannot reach the"
         " leader and want a new one: do they start election after election?"
     ),
     explanation=(

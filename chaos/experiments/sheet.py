@@ -1,4 +1,4 @@
-"""A lab sheet: an experiment's question, its method, and the promises that must hold."""
+"""The definition of an experiment: its question, its method and the promises that must hold."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ async def method(lab: Lab) -> None:
         repeats = [await _repeat(lab, node, key) for node in (first, *others)]
         tasks = {asked["id"], *(row.task_id for row in repeats)}
         lab.expect(
-            f"{1 + len(repeats)} requests, through every node, create one task",
+            f"{1 + len(repeats)} requests, spread over all nodes, create only one task",
             f"tasks created: {len(tasks)}",
             is_met=len(tasks) == 1,
         )

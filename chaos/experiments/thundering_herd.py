@@ -64,7 +64,7 @@ async def _wave(lab: Lab, wave: int) -> list[Row]:
 SHEET = Sheet(
     name="thundering-herd",
     question="Hundreds of clients send requests at the same moment. Does the cluster stay stable?",
-    prediction="How long does the slowest client wait? Does the leader still hear its followers?",
+    prediction="How long does the slowest client wait? Does the leader still reach its followers?",
     explanation=(
         "Requests that arrive together are batched: one log entry, one disk sync, one round trip"
         " to the followers. Requests beyond the limit are refused at once with 429, and certainly"

@@ -109,7 +109,7 @@ def freeze(names: Sequence[str]) -> None:
 @lab.command()
 @_names
 def damage(names: Sequence[str]) -> None:
-    """Flip one bit in the log of nodes that do not run."""
+    """Flip one bit in the log of each given node. The nodes must be down."""
     _order(Order("damage", names))
 
 
@@ -127,7 +127,7 @@ def partition(names: Sequence[str], *, is_one_way: bool) -> None:
 
 @lab.command()
 def heal() -> None:
-    """Undo all faults: repair the network, and start or continue every node and worker."""
+    """Undo all faults: repair the network, and restart or resume every node and worker."""
     _order(Order("heal"))
 
 
@@ -147,7 +147,7 @@ def down() -> None:
 
 
 def _order(order: Order) -> Rows:
-    """Send the order, print what the lab did, and return the rows of the answer."""
+    """Send a command to the lab, print what the lab did, and return the output rows."""
     answer = send(order)
     if "error" in answer:
         raise ConfigurationError(answer["error"])

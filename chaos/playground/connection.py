@@ -18,7 +18,8 @@ from quorate.chaos.lab.undo_journal import STATE_VARIABLE, state_directory
 from quorate.chaos.playground.orders import Order
 from quorate.cluster.errors import ConfigurationError, QuorateError
 
-ANSWER_SECONDS = 120.0  # A restart waits until the process is ready.
+# This timeout is long because `restart` answers only when the process is ready.
+ANSWER_SECONDS = 120.0
 PATH_BYTES_MAX = 107  # Linux's limit for the path of a socket (unix(7)).
 
 Answer = dict[str, Any]  # Either `said` and `rows`, or `error`.
@@ -57,7 +58,7 @@ def only_lab() -> Iterator[None]:
 
 @asynccontextmanager
 async def listening(answer: Callable[[Order], Awaitable[Answer]]) -> AsyncIterator[None]:
-    """Answer the orders that other processes of this user send, while the context is open."""
+    """Serve `quorate lab` commands from the same user while the context is open."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -81,7 +82,7 @@ async def listening(answer: Callable[[Order], Awaitable[Answer]]) -> AsyncIterat
 
 
 def send(order: Order) -> Answer:
-    """Send an order to the running lab, and wait for the answer.
+    """Send a command to the running lab, and wait for the answer.
 
     Raises:
         QuorateError: no lab is running, or it did not answer.

@@ -1,6 +1,6 @@
-"""Carries out the user's orders on the lab's own cluster: kill, freeze, partition, heal.
+"""Runs the user's commands on the lab's cluster: kill, freeze, partition, heal.
 
-It touches no other process, because every order names a node or a worker of this cluster.
+No other process is affected, because a command can only target this cluster's nodes and workers.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ _ANNOUNCED = {True: "listening", False: "session"}
 
 
 class Order(NamedTuple):
-    """An order of the user, as the command line sends it."""
+    """A `quorate lab` command, as the command line sends it to the running lab."""
 
     name: str
-    names: Sequence[str] = ()  # Nodes and workers; empty: all of them.
+    names: Sequence[str] = ()  # The nodes and workers to act on. If empty, act on all of them.
     is_one_way: bool = False
     workers: int = 0  # How many workers to add.
 
 
 class Playground:
-    """The lab's cluster and its current faults. It carries out one order at a time."""
+    """The lab's cluster and its current faults. It runs one user command at a time."""
 
     def __init__(
         self,
@@ -46,16 +46,16 @@ class Playground:
         self._newest = newest  # Each node's latest view of the cluster.
         self._tell = tell
         self._last_lines = last_lines  # The last line that each process wrote.
-        self._ended: dict[str, str] = {}  # How each process that is not running was ended.
+        self._ended: dict[str, str] = {}  # For each process that is down, how it was stopped.
         self._cut_off: tuple[str, ...] = ()  # One side of the partition.
         self._turn = asyncio.Lock()
         self.is_over = asyncio.Event()
 
     async def carry_out(self, order: Order) -> Rows:
-        """Carry out the order; return the rows that answer it, or an empty list.
+        """Run the user's command, and return the rows of its output (possibly none).
 
         Raises:
-            ConfigurationError: the order names something that does not exist, or is not possible.
+            ConfigurationError: the command has an unknown name in it, or cannot be carried out.
         """
         orders: Mapping[str, Callable[[Order], Awaitable[Rows | None]]] = {
             "status": self._status,
@@ -116,7 +116,7 @@ class Playground:
         some = self._known(order.names, nodes)
         others = [name for name in nodes if name not in some]
         if not others:
-            raise ConfigurationError(f"name only some of the nodes: {', '.join(nodes)}")
+            raise ConfigurationError(f"leave at least one of these nodes out: {', '.join(nodes)}")
         links = apart(some, others)
         if order.is_one_way:
             links = tuple(link for link in links if link[1] in some)
@@ -124,7 +124,7 @@ class Playground:
         await self._target.cut(links)
         self._cut_off = tuple(some)
         one, other = " and ".join(some), " and ".join(others)
-        told = "nothing that {1} send arrives at {0}" if order.is_one_way else "{0} | {1}"
+        told = "traffic from {1} to {0} is blocked" if order.is_one_way else "{0} | {1}"
         self._tell(f"the network is partitioned: {told.format(one, other)}")
 
     async def _heal(self, _order: Order) -> None:
@@ -179,7 +179,7 @@ class Playground:
         return "cut off" if name in self._cut_off else "running"
 
     def _is_running(self, name: str) -> bool:
-        """Whether the process runs. If not, report that."""
+        """Return whether the process is running, and tell the user if it is not."""
         if not self._runs(name):
             self._tell(f"{name} is not running")
         return self._runs(name)

@@ -1,4 +1,4 @@
-"""`quorate lab up`: run the lab's cluster, print what happens, and obey orders until the end."""
+"""`quorate lab up`: run the lab's cluster, print what happens, and serve the user's commands."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def run_lab(
     election_seconds: float,
     say: Callable[[str], None],
 ) -> None:
-    """Run the lab until `quorate lab down`, or until this is cancelled."""
+    """Run the lab until the user enters `quorate lab down`, or the coroutine is cancelled."""
     lines = LastLines()
     with TemporaryDirectory(prefix="quorate-lab-", ignore_cleanup_errors=True) as data:
         settings = LocalSettings(

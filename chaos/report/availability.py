@@ -80,7 +80,7 @@ def _draw(evidence: Evidence, asked: Sequence[Row], scale: Scale, prefix: str) -
 
 
 def _stacked(lanes: Iterable[Lane], scale: Scale, top: float) -> tuple[Html, float]:
-    """Draw the lanes below each other; return also the lower edge."""
+    """Stack the lanes vertically. Return the markup and its bottom edge."""
     parts, y = [], top
     for lane in lanes:
         parts.append(tag("g", lane.drawn, transform=f"translate(0 {y:g})"))

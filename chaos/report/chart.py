@@ -126,7 +126,7 @@ def fault_rows(scale: Scale, faults: Sequence[Fault], top: float) -> tuple[Html,
 
 
 def bars(rects: Iterable[tuple[float, float, float, float]], class_: str) -> Html:
-    """Bars given as left, top, width and height, in one path because there may be thousands."""
+    """Draw (left, top, width, height) bars as a single SVG path, since there may be thousands."""
     path = "".join(f"M{x:.1f} {y:.1f}h{w:.1f}v{h:.1f}h-{w:.1f}z" for x, y, w, h in rects)
     return tag("path", d=path, class_=class_) if path else join()
 

@@ -24,10 +24,10 @@ def about_tasks(promises: Sequence[str], verdicts: Mapping[str, Verdict]) -> lis
 def about_the_rest(
     promises: Sequence[str], verdicts: Mapping[str, Verdict], expectations: Sequence[Expectation]
 ) -> list[str]:
-    """Other broken promises, then unmet expectations, then other inconclusive promises.
+    """List the findings that `about_tasks` does not cover.
 
-    If tasks were lost or done twice, other broken promises are only named, because they are
-    probably consequences.
+    Broken promises come first, then unmet expectations, then inconclusive promises. If tasks were
+    lost or done twice, that probably broke the other promises too, so their details are omitted.
     """
     broken = [name for name in promises if verdicts[name].status is Status.BROKEN]
     others = [name for name in broken if name not in WORK]

@@ -17,9 +17,10 @@ from quorate.chaos.report import chart, marks
 from quorate.chaos.report.chart import LEFT, Scale, Span
 from quorate.chaos.report.markup import Html, join, tag
 
-SILENT_SECONDS = 1.0  # If a node reported nothing for longer, it is shown as absent.
-OVERLAP_SECONDS = 0.3  # The last report of a killed node may be this much newer than the kill.
-GAP_SECONDS = 0.5  # A shorter time without a write is not marked.
+SILENT_SECONDS = 1.0  # A node is shown as absent if it reported nothing for longer than this.
+# A node's last status report may be recorded up to this long after the node was killed.
+OVERLAP_SECONDS = 0.3
+GAP_SECONDS = 0.5  # The chart marks a period without writes only if it lasts at least this long.
 # Overlapping requests or runs are drawn in separate rows, up to this number of rows. Those that do
 # not fit share the last row.
 ROWS_MAX = 6
@@ -163,7 +164,7 @@ def _rows(placed: Sequence[tuple[int, float, float, T]]) -> int:
 
 
 def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
-    """The times without a report from *node*, except during a fault on this node."""
+    """Yield the periods in which *node* reported no status, except during faults on it."""
     seen = [sight.at for sight in evidence.sights if sight.node == node]
     for before, after in pairwise(seen):
         healed = [

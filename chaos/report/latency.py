@@ -36,7 +36,7 @@ def latency(evidence: Evidence) -> Html:
 
 
 def quantiles(rows: Sequence[Row]) -> tuple[float, float, float] | None:
-    """Median, 99th percentile and maximum duration in seconds; None without any response."""
+    """Median, 99th percentile and maximum latency in seconds, or None if nothing was answered."""
     took = sorted(row.returned - row.invoked for row in rows if math.isfinite(row.returned))
     if not took:
         return None
@@ -84,13 +84,13 @@ def _in_words(rows: Sequence[Row]) -> str:
     done = [row for row in rows if row.type is Type.OK]
     told = quantiles(done)
     if told is None:
-        return "No request was done."
+        return "No request succeeded."
     median, high, slowest = map(seconds_told, told)
     others = ", ".join(
         f"{sum(row.type is type_ for row in rows)} {word}"
         for type_, word in ((Type.FAIL, "failed"), (Type.INFO, "unknown"))
     )
     return (
-        f"{len(done)} requests were done: median {median}, 99th percentile {high},"
+        f"{len(done)} requests succeeded: median {median}, 99th percentile {high},"
         f" maximum {slowest}; {others}."
     )

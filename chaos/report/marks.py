@@ -15,7 +15,7 @@ from quorate.chaos.report import chart
 from quorate.chaos.report.markup import Html, join, tag
 from quorate.gateway.schema.problems import KINDS
 
-# Errors that come from the state of the task. The node itself works.
+# Error codes that are caused by the task's state, not by a failure of the node.
 ANSWERS = frozenset(code for code, each in KINDS.items() if each.status in (404, 409, 410))
 SUBMIT, READ, CANCEL, OTHER = "submit", "read", "cancel", "other"
 _KINDS = {"submit": SUBMIT, "task": READ, "cancel": CANCEL}
@@ -39,7 +39,7 @@ class Outcome(StrEnum):
 
 
 class Point(NamedTuple):
-    """A request at its place in a chart, and the time at which its client stopped waiting."""
+    """A request's position in a chart. `end` marks when its client stopped waiting."""
 
     x: float
     y: float
@@ -50,7 +50,7 @@ class Point(NamedTuple):
 class Sample(NamedTuple):
     """An entry of a legend."""
 
-    drawn: Html  # The drawing, 14 units wide, relative to the entry's own place.
+    drawn: Html  # The symbol, 14 units wide. Its coordinates are relative to this legend entry.
     text: str
 
 
@@ -72,9 +72,10 @@ def is_answer(row: Row) -> bool:
 
 
 def marks(points: Iterable[Point], *, line_min: float) -> Html:
-    """Draw the points, and a line for each request that waited for at least *line_min* units.
+    """Draw a mark for each request, and a line that shows how long its client waited.
 
-    Marks of one kind that would cover each other are drawn once.
+    Lines shorter than *line_min* units are omitted. Marks of one kind that would cover each other
+    are drawn once.
     """
     shapes: dict[tuple[Outcome, str], set[tuple[float, float]]] = {}
     lines: dict[Outcome, set[tuple[float, float, float]]] = {}
@@ -115,7 +116,7 @@ def samples(rows: Iterable[Row]) -> list[Sample]:
 
 
 def legend(entries: Sequence[Sample], scale: chart.Scale, top: float) -> tuple[Html, float]:
-    """Draw the entries in as many rows as they need; return also the lower edge."""
+    """Draw the legend in as many rows as it needs. Return the markup and its bottom edge."""
     parts, x, y = [], float(chart.LEFT), top
     letter = LETTER_WIDE if scale.width == chart.WIDE else LETTER_NARROW
     for entry in entries:

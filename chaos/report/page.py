@@ -1,4 +1,4 @@
-"""The report as one HTML page, without scripts, fonts or requests. A pure function."""
+"""Renders the report as one HTML page that has no scripts and loads nothing. Does no I/O."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ _RUN = "quorate chaos run"
 
 
 def of_experiment(outcome: Outcome, *, is_broken: bool, prediction: str = "") -> Record:
-    """The record of an experiment; *is_broken* if it ran with `--break`."""
+    """Build the record of an experiment. *is_broken* says whether it ran with `--break`."""
     sheet = outcome.sheet
     options = "" if outcome.place.target == LOCAL else f" --target {outcome.place.target}"
     if outcome.setting.pace != USUAL.pace:
@@ -107,7 +107,7 @@ def of_soak(soaked: Soaked) -> Record:
 
 
 def _why(outcome: Outcome, *, is_broken: bool) -> str:
-    """The sheet's explanation, preceded by a note if the result is not the expected one."""
+    """The experiment's explanation, preceded by a note if the result was unexpected."""
     sheet = outcome.sheet
     if outcome.status is Status.INCONCLUSIVE:
         return "This run is inconclusive; see above which promises could not be checked."

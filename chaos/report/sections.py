@@ -28,7 +28,7 @@ def section(name: str, title: str, *children: object) -> Html:
 
 
 def verdict_badge(status: Status) -> Html:
-    """A verdict with its sign; the colour only repeats it."""
+    """A badge that shows the verdict as a symbol and a word, so it does not rely on colour."""
     sign = tag("span", SIGNS[status], aria_hidden="true")
     return tag("strong", sign, " ", status.word, class_=f"badge {status.word}")
 
@@ -54,7 +54,7 @@ def timeline(record: Record) -> Html:
         story = None
     whole = None
     if story is None or len(lines) < len(record.story):
-        title = f"Show all {len(record.story):,} lines, including which nodes hear each other"
+        title = f"Show all {len(record.story):,} lines, including which nodes can reach each other"
         whole = tag("details", tag("summary", title), _story(record.story))
     return section("timeline", "Events", story, whole)
 
@@ -168,7 +168,7 @@ def promises(record: Record) -> Html:
 
 
 def witnesses(record: Record) -> Html | None:
-    """For each promise that did not hold, the smallest evidence against it."""
+    """Show the smallest counterexample for each promise that did not hold."""
     parts = []
     for name in record.promises:
         verdict = record.verdicts[name]

@@ -83,8 +83,8 @@ _SIMPLER: tuple[Callable[[Plan], Plan], ...] = (
 )
 
 
-# Each seed leaves the heap more fragmented: without a restart, a process grows by half a gigabyte
-# an hour.
+# Replace each process after this many seeds. Otherwise heap fragmentation makes it grow by half a
+# gigabyte an hour.
 SEEDS_A_PROCESS = 100
 
 
@@ -96,7 +96,7 @@ class Terms(NamedTuple):
     bug: str | None = None
 
     def plan(self, seed: int) -> Plan:
-        """The plan of *seed* under these terms."""
+        """Generate the plan for *seed* with these settings."""
         return draw(seed, nodes=self.nodes, profile=self.profile)
 
 

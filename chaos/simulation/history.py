@@ -1,6 +1,7 @@
 """The history of simulated clients: one row per attempt, with times of the virtual clock.
 
-An attempt is `fail` only if it certainly had no effect. Timeouts and broken connections are `info`.
+An attempt has the outcome `fail` only if it certainly had no effect. After a timeout or a broken
+connection, the outcome is `info`, which means unknown.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class History:
     attempts: list[Attempt] = field(default_factory=list)
 
     def count(self, outcome: Outcome, *kinds: Kind) -> int:
-        """Count the attempts with this outcome, of these kinds or of all."""
+        """Count the attempts with *outcome*. If *kinds* are given, count only those kinds."""
         return sum(
             each.outcome is outcome and (not kinds or each.kind in kinds) for each in self.attempts
         )

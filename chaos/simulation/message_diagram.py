@@ -167,7 +167,7 @@ def _rows(arrows: Iterable[Arrow], marks: Iterable[Mark]) -> list[Row]:
 def _body(
     rows: Iterable[Row], columns: Mapping[str, float], states: dict[str, str], top: float
 ) -> tuple[list[str], list[str], float]:
-    """Draw the nodes' lines and all rows; return also the lower edge."""
+    """Return the SVG for the nodes' vertical lines, the SVG for the rows, and the bottom edge."""
     lines, drawn, y, told_at = [], [], top, ""
     since = dict.fromkeys(columns, top)
     for row in rows:
@@ -216,7 +216,7 @@ def _event(mark: Mark, columns: Mapping[str, float], y: float) -> str:
 
 
 def _legend(arrows: Iterable[Arrow], width: float, title: str) -> tuple[list[str], float]:
-    """Explain the colours and lines that occur; return also the lower edge."""
+    """Draw a legend for the colours and lines in use. Return its SVG and its bottom edge."""
     used = {MEANINGS[arrow.kind].group if arrow.kind in MEANINGS else "others" for arrow in arrows}
     samples = [
         (f'stroke="{group.colour}" stroke-width="2" stroke-dasharray="{group.dashes}"', group.text)

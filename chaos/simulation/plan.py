@@ -23,7 +23,8 @@ from quorate.chaos.simulation.workload_profiles import PROFILES, WorkloadProfile
 SECONDS = (8.0, 20.0)  # How long faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
 PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
-ORDINARY = "ordinary"  # The profile of all other seeds: a mix of all fault generators.
+# The profile name for seeds without a special workload. They mix all fault generators.
+ORDINARY = "ordinary"
 FIRST_FAULT_SECONDS = 1.0  # By then, the cluster should have its first leader.
 
 
@@ -40,7 +41,7 @@ class Plan:
     pause_seconds: float  # A client's mean pause between two requests.
     burst: int  # How many requests a submitter may have in flight.
     payload_bytes: int
-    latency: tuple[float, float]  # Seconds, one way.
+    latency: tuple[float, float]  # The range of the one-way network delay, in seconds.
     split: float  # The probability that a packet arrives in two pieces.
     sync_seconds: tuple[float, float]  # The duration of an fdatasync.
     lease_seconds: float
@@ -96,7 +97,7 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         faults=(),
         stewards=dice(seed, "stewards").choice((0, 0, 1)),
     )
-    # A separate random generator, so that profiles do not change ordinary plans.
+    # Choose the profile with its own random generator, so that ordinary plans are unaffected.
     roll = dice(seed, "theme")
     drawn_profile = roll.choice(sorted(PROFILES)) if roll.random() < PROFILED else ORDINARY
     profile = profile or drawn_profile
@@ -106,7 +107,7 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
 
 
 def _ordinary(plan: Plan) -> Plan:
-    """Add faults of a random mix of generators, at a random rate."""
+    """Add faults to *plan*, using a random subset of the generators and a random rate."""
     roll = dice(plan.seed, "faults")
     drawn = [generator for generator in GENERATORS if roll.random() < 0.35]
     left_out = roll.choice((CHANGES, LOSSES))

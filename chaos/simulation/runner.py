@@ -37,7 +37,8 @@ CHANGE_SECONDS = 30.0  # A membership change in progress must finish this soon a
 LIVENESS_SECONDS = 20.0  # Ten writes in a row must succeed through every node within this time.
 LIVENESS_WRITES = 10
 CONVERGENCE_SECONDS = 10.0
-PASSED = {  # Effects that are counted by how often a crash point is passed.
+# Maps each statistic to a crash point. The statistic counts how often that point is reached.
+PASSED = {
     "snapshots taken": "snapshot.taken",
     "snapshot transfers": "snapshot.transfer_begins",
     "snapshots installed": "snapshot.machine_replaced",
@@ -131,7 +132,7 @@ class Simulation:
             *judge_history(self.judge.ledger, self.history.attempts, seconds=self.world.now),
         ]
 
-    # The three phases.
+    # A run has three phases: inject faults, heal the cluster, and wait for it to converge.
 
     def _break(self) -> None:
         for fault in self.plan.faults:

@@ -39,7 +39,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "figure-eight": WorkloadProfile(
-        "short terms leave entries on a minority (Raft, figure 8)",
+        "short-lived leaders leave entries on a minority of the nodes (Raft, figure 8)",
         (sequences.figure_eight,),
         (4.5, 5.5),
         {
@@ -253,7 +253,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "estranged": WorkloadProfile(
-        "one node does not hear the leader, all others do",
+        "only one node loses contact with the leader",
         (sequences.estrange,),
         (4.0, 6.0),
         {

@@ -12,7 +12,7 @@ from quorate.chaos.soak.runner import Soaked
 
 
 def keep(soaked: Soaked, folder: Path) -> None:
-    """Write hioutput, events, views, faults, schedule, story, verdicts and logs to *folder*."""
+    """Write history, events, views, faults, schedule, output, verdicts and logs to *folder*."""
     folder.mkdir(parents=True, exist_ok=True)
     evidence = soaked.evidence
     with (folder / "history.jsonl").open("w", encoding="utf-8") as file:

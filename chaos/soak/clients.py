@@ -24,7 +24,10 @@ _WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry":
 
 
 class Client:
-    """Sends one request at a time. After an unanswered request it continues as a new process."""
+    """Sends one request at a time.
+
+    After a request gets no answer, the client uses a new process name in the history.
+    """
 
     def __init__(self, lab: Lab, number: int, *, pause_seconds: float) -> None:
         self._lab = lab

@@ -21,7 +21,8 @@ from quorate.chaos.targets.target import (
     ring_of_majorities,
 )
 
-FLAP_SECONDS = 1.0  # How long a flapping link stays cut or healed; long enough to lose a ping.
+# How long a flapping link stays down or up. This is long enough to drop at least one ping.
+FLAP_SECONDS = 1.0
 DELAY_SECONDS = 0.15  # The delay on a slow link; shorter than the election timeout.
 BYTES_PER_SECOND = 20_000.0
 LOSS = 0.2

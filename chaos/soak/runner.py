@@ -103,7 +103,7 @@ class Soaked:
 
 
 class SoakLab(Lab):
-    """A lab that gets its tasks from the task list, as there are too many to read one by one."""
+    """A lab that reads task statuses by listing tasks, as there are too many to fetch singly."""
 
     start_seconds: ClassVar[float] = WELL_SECONDS
 
@@ -132,7 +132,8 @@ class SoakLab(Lab):
                 for worker in await reader.workers()
                 if worker["status"] != "lost"
             ]
-        # Include failed submissions, which must leave no task, and tasks that no client submitted.
+        # Include tasks whose submission failed, to check that they do not exist. Also include
+        # listed tasks that no client submitted.
         self.final = {task_id: told.get(task_id) for task_id in asked | told.keys()}
         left = Counter(
             status for status in self.final.values() if status is not None and status not in FINAL
@@ -168,7 +169,7 @@ async def soak(
             began = time.time() - lab.now()
             try:
                 await _run(lab, injector, schedule, seconds, setting.lease_seconds)
-            except* Exception as group:  # noqa: BLE001 - the recorded part is checked all the same.
+            except* Exception as group:  # noqa: BLE001 - still check what was recorded so far.
                 _note(lab, group)
             if lab.final is None:
                 with contextlib.suppress(TimeoutError, QuorateError):
@@ -211,7 +212,7 @@ async def _run(
                 began = lab.now()
                 await injector.run(schedule, began=began)
                 await asyncio.sleep(max(0.0, began + seconds - lab.now()))
-        except* Exception as group:  # noqa: BLE001 - acknowledged tasks are checked all the same.
+        except* Exception as group:  # noqa: BLE001 - still check the acknowledged tasks.
             _note(lab, group)
         await lab.settle()
 

@@ -18,7 +18,7 @@ class Scope(StrEnum):
     NODES = "nodes"
     LINKS = "links"
     WORKERS = "workers"
-    ALL = "all"  # The fault hits a majority or more, so no other fault may overlap with it.
+    ALL = "all"  # The fault hits at least a majority, so no other fault may overlap with it.
 
 
 class Role(StrEnum):
@@ -43,7 +43,8 @@ class Kind(NamedTuple):
 
 _ONE = (Role.LEADER, Role.FOLLOWER)
 
-# A cut is long enough to lose a ping. A worker may be frozen for longer than its lease.
+# A network cut lasts long enough to drop at least one ping. A worker may be frozen for longer than
+# its lease.
 KINDS = (
     Kind("node killed", Scope.NODES, _ONE, 0.5, 6.0),
     Kind("node frozen", Scope.NODES, _ONE, 0.5, 6.0),
@@ -69,7 +70,8 @@ KINDS = (
 
 SCOPES = {kind.name: kind.scope for kind in KINDS}
 ALL_SHARE = 0.15  # The share of episodes that have a fault with `Scope.ALL`.
-OVERLAP_SECONDS_MAX = 2.0  # All faults of an episode start within this time.
+# An episode is a group of overlapping faults. They all start within this time.
+OVERLAP_SECONDS_MAX = 2.0
 CALM_SECONDS = (1.0, 6.0)  # Pause between episodes, in which the cluster recovers at least in part.
 
 

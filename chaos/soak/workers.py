@@ -92,7 +92,7 @@ class RecordedWorker:
         until = self._lab.now() + REPEAT_SECONDS
         while self._lab.now() < until:
             row = await self._lab.client.ask(process, end, report, node=node)
-            # Only these replies are final. After any other, the same report can still be accepted.
+            # Only these replies are final. After any other reply, a retry may still succeed.
             if row.type is Type.OK or row.value in ("lease_lost", "task_unknown"):
                 break
             node = rng.choice(self._lab.target.nodes)

@@ -49,7 +49,11 @@ def _older_copy_votes(stack: ExitStack) -> None:
     replace(stack, Recognizer, "_compare", constant(None))
 
 
-@planted("start-unheard", "a node asks its peers about its disk before it votes", profile=_PROFILE)
+@planted(
+    "start-unheard",
+    "before it votes, a node asks its peers whether its disk is out of date",
+    profile=_PROFILE,
+)
 def _start_unheard(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def start(self: DiskExchange, *, is_new: bool) -> None:  # noqa: ARG001 - As in the original.
@@ -73,7 +77,7 @@ def _slowest_unawaited(stack: ExitStack) -> None:
 
 @planted(
     "starts-uncounted",
-    "a node notices that its disk does not record its latest start",
+    "a node notices if its disk is a copy from before its previous start",
     profile=_PROFILE,
 )
 def _starts_uncounted(stack: ExitStack) -> None:

@@ -46,14 +46,14 @@ def _deaths_charged_to_all(stack: ExitStack) -> None:
     def charge(state: State, worker: Worker) -> None:
         for task_id in worker.leases.values():
             run = state.spaces[worker.namespace].tasks[task_id].run
-            assert run is not None, "a running task has a run"
+            assert run is not None, "a running task must have `run` set"
             run.killed += 1
             run.is_suspect = True
 
     replace(stack, suspects, "charge", lambda _original: charge)
 
 
-@planted("suspects-in-company", "a worker with a suspect task gets no other task", profile=PROFILE)
+@planted("suspects-in-company", "a task that may have killed a worker runs alone", profile=PROFILE)
 def _suspects_in_company(stack: ExitStack) -> None:
     replace(stack, WorkerGroups, "reserve", constant(None))
 

@@ -20,7 +20,7 @@ class Planted(NamedTuple):
     """One planted bug."""
 
     name: str
-    removes: str  # The rule that the bug removes; D numbers refer to docs/raft.md.
+    removes: str  # The rule that the bug breaks. Labels such as D14 refer to docs/raft.md.
     patch: Patch
     # A workload profile that exposes the bug quickly, or None if ordinary seeds are enough.
     profile: str | None
@@ -40,7 +40,7 @@ def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[
 
 
 def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any]) -> None:
-    """Replace an attribute of *owner*, own or inherited, by `make(original)`."""
+    """Replace an attribute of *owner* with `make(original)`. The attribute may be inherited."""
     if is_compiled():
         raise RuntimeError(f"bugs cannot be planted in compiled modules: set {INTERPRETED}=1")
     homes = [home for home in getattr(owner, "__mro__", (owner,)) if name in vars(home)]

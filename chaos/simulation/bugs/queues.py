@@ -37,7 +37,9 @@ def _silent_nodes_served(stack: ExitStack) -> None:
     replace(stack, scheduler, "least_loaded", lambda _original: least_loaded)
 
 
-@planted("silence-for-ever", "workers of a node that returns get tasks again", profile=PROFILE)
+@planted(
+    "silence-for-ever", "when a silent node is back, its workers get tasks again", profile=PROFILE
+)
 def _silence_for_ever(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def suspension(self: Maintenance, now: float) -> Any:
@@ -97,7 +99,7 @@ def _keys_lost_in_snapshots(stack: ExitStack) -> None:
 
 
 @planted(
-    "options-in-the-comparison", "a repeat with an equal body is the same task", profile=PROFILE
+    "options-in-the-comparison", "resubmitting the same body returns the same task", profile=PROFILE
 )
 def _options_in_the_comparison(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:

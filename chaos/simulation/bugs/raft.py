@@ -44,14 +44,14 @@ def _send_before_sync(stack: ExitStack) -> None:
 
 @planted(
     "send-ahead-alone",
-    "a leader that alone is a majority syncs entries before it sends them",
+    "a leader that is a majority by itself syncs entries before it sends them",
     profile="outrun",
 )
 def _send_ahead_alone(stack: ExitStack) -> None:
     replace(stack, Engine, "may_send_ahead", lambda _original: property(lambda e: e.is_leader))
 
 
-@planted("skip-the-fsync", "D14: a generation counts as written only after it is synced")
+@planted("skip-the-fsync", "D14: a batch of writes counts as durable only after it is synced")
 def _skip_the_fsync(stack: ExitStack) -> None:
     replace(stack, Disk, "sync", constant(None))
 
@@ -123,7 +123,7 @@ def _votes_of_another_term(stack: ExitStack) -> None:
     replace_entry(stack, _RULES, "response_vote", make)
 
 
-@planted("vote-for-anyone", "a voter's log is no newer than its candidate's (Raft, §5.4.1)")
+@planted("vote-for-anyone", "a node does not vote for a candidate with an older log (Raft, §5.4.1)")
 def _vote_for_anyone(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def rule(self: Engine, peer: str, message: dict[str, Any]) -> bool:
@@ -215,7 +215,7 @@ def _no_pre_vote(stack: ExitStack) -> None:
 
 
 @planted(
-    "no-stickiness", "a node that hears a leader grants no votes (§4.2.3)", profile="estranged"
+    "no-stickiness", "a node in contact with a leader grants no votes (§4.2.3)", profile="estranged"
 )
 def _no_stickiness(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -225,7 +225,8 @@ def _no_stickiness(stack: ExitStack) -> None:
 
 
 @planted(
-    "wiped-disk-votes", "a member with a new disk neither votes nor counts until it has caught up"
+    "wiped-disk-votes",
+    "a member with a new disk must catch up before it votes or counts towards a majority",
 )
 def _wiped_disk_votes(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -299,7 +300,7 @@ def _tear_is_kept(stack: ExitStack) -> None:
 
 @planted(
     "read-back-is-durable",
-    "log data read at a start is rewritten and synced before it counts",
+    "log data read at startup is rewritten and synced before it counts as durable",
     profile="page-cache",
 )
 def _read_back_is_durable(stack: ExitStack) -> None:

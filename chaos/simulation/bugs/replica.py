@@ -164,7 +164,7 @@ def _late_completion_accepted(stack: ExitStack) -> None:
     replace_command(stack, commands.Complete, make)
 
 
-@planted("submit-ids-forgotten", "a repeated task id is the same task")
+@planted("submit-ids-forgotten", "resubmitting a task id returns the same task")
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def submit(state: State, command: commands.Submit) -> Any:
@@ -179,7 +179,7 @@ def _submit_ids_forgotten(stack: ExitStack) -> None:
     replace_command(stack, commands.Submit, make)
 
 
-@planted("no-grace", "a new term gives every worker a whole lease")
+@planted("no-grace", "after an election, every worker gets a full lease period")
 def _no_grace(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def begin_term(state: State, command: commands.BeginTerm) -> Any:

@@ -19,7 +19,7 @@ PROFILE = "scheduled"
 
 @planted("moments-repeated", "a schedule submits one task for each due time", profile=PROFILE)
 def _moments_repeated(stack: ExitStack) -> None:
-    """The leader plans each moment twice, and a task's id is not derived from its moment."""
+    """Make the leader plan each due time twice, with task ids that do not depend on the time."""
 
     def make(original: Any) -> Any:
         return lambda timing, *, after_ms: original(timing, after_ms=after_ms - 1)
@@ -52,7 +52,7 @@ def _late_moments_run(stack: ExitStack) -> None:
         return lambda _schedule, late, _now_ms: late
 
     replace(stack, due_moments, "_late_runs", make)
-    # The leader itself leaves out most late moments, so its limit is raised, too.
+    # The leader's planner also drops most overdue tasks, so raise its catch-up limit too.
     everything = dict.fromkeys(CatchUp, due_moments.CAUGHT_UP_MAX[CatchUp.ALL])
     replace(stack, schedule_planner, "CAUGHT_UP_MAX", lambda _original: everything)
 

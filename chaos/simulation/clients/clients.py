@@ -42,7 +42,8 @@ LIMITS = ("api", "disk")
 KEYED = 0.3  # The share of tasks with an idempotency key.
 REPEATED = 0.1  # The share of submissions that repeat an earlier one.
 REPEATS_FROM_MAX = 20
-ALL_LEFT_OUT = (1 << len(TypeOptions._fields[1:])) - 1  # All bits set: no option is given.
+# A bit mask that marks every option as omitted from the submission.
+ALL_LEFT_OUT = (1 << len(TypeOptions._fields[1:])) - 1
 
 
 class Client(Caller):
@@ -208,7 +209,10 @@ class Submitter(Client):
         }
 
     def _new_key(self) -> Idempotency:
-        """A new key or a used one. Sometimes the used key gets another body, which is an error."""
+        """Return a new idempotency key, or reuse one.
+
+        A reused key sometimes comes with a different body, which is an error.
+        """
         roll = self.dice
         if self._keys and roll.random() < 0.4:
             used = roll.choice(self._keys)

@@ -41,7 +41,7 @@ class Order:
 
 
 class Operator(Caller):
-    """A process that does one membership change after the other."""
+    """A process that changes the cluster's membership, one change at a time."""
 
     def __init__(self, world: World, cluster: Cluster) -> None:
         roll = dice(cluster.plan.seed, "operator")

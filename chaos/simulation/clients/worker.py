@@ -25,7 +25,8 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.queries import WorkerLeases
 
-AHEAD = 2  # How many tasks a worker accepts beyond its slots, in every second offer.
+# How many tasks a worker prefetches beyond its slots. Only every other `Offer` asks for this.
+AHEAD = 2
 DEPLOYED = 0.1  # The share of rounds in which a worker deploys a new version of its program.
 
 

@@ -1,4 +1,4 @@
-"""Crash points in a simulation: kills processes at named points, and counts the passes."""
+"""Kills simulated processes at named crash points, and counts how often each is reached."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ class Crashes:
     def __init__(self, world: World) -> None:
         self.passed: Counter[str] = Counter()  # How often any process reached each point.
         self._world = world
-        self._armed: dict[str, Armed] = {}  # The planned crash of each host, also after a restart.
+        # The planned crash of each host. It stays planned if the host's process restarts.
+        self._armed: dict[str, Armed] = {}
 
     def arm(self, host: str, point: str, *, count: int, die: Callable[[str], None]) -> None:
         """Call *die* when a process of *host* reaches *point* for the *count*-th time."""
@@ -52,7 +53,10 @@ class Crashes:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Receive all calls in this context, which only one simulation at a time can open."""
+        """Intercept `crash_points.reach` while the context is open.
+
+        Only one simulation at a time can do this.
+        """
         crash_points.arm(self._pass)
         try:
             yield

@@ -16,9 +16,10 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
-SETTLED_SECONDS = 3.0  # The pause between two of these faults.
+SETTLED_SECONDS = 3.0  # The pause between two disk-copy faults.
 LATE_SECONDS = 1.0  # The node *away* is stopped this long before all nodes restart.
-COPY_SECONDS = 5.0  # A copy that runs beside the original must stop within this time.
+# If a node's copy is started while the original is running, the copy must exit within this time.
+COPY_SECONDS = 5.0
 
 
 def put_back_copy(
@@ -43,7 +44,7 @@ def put_back_copy_and_restart(
 
     The node *restored* also restarts once after its disk was copied. This matters because a killed
     node forgets how long the other nodes' logs were, but remembers how often those nodes started.
-    The node *away* stops shortly before the rest, so the rest may forget which entries it missed.
+    The node *away* stops shortly before the others, so they may forget which entries it missed.
     *away* and *restored* start first, and the other nodes start *lateness* seconds later.
     """
     names = str(away), str(restored)
@@ -107,9 +108,9 @@ def _check_stopped(cluster: Cluster, copy: SimulatedNode) -> None:
 
 
 def _is_all_well(cluster: Cluster, *, for_seconds: float) -> bool:
-    """Return whether a fault with a copy may start now.
+    """Return whether a disk-copy fault may start now.
 
-    If it may, no other fault with a copy can start for *for_seconds*.
+    If so, block other disk-copy faults for the next *for_seconds*.
     """
     now = cluster.world.now
     engines = [engine_of(node) for node in cluster.nodes]

@@ -1,4 +1,4 @@
-"""Fault generators: each yields one random fault and its end.
+"""Fault generators: each yields one random fault, followed by the step that undoes it.
 
 A generator gets the time, the names of the nodes and a random generator. The plan decides which
 generators a run uses, and how often.
@@ -167,14 +167,14 @@ def cut_clients(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def wipe(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Wipe the disk of the last node: always the same disk, so that all others stay intact."""
+    """Wipe the last node's disk. Always choosing that node keeps all other disks intact."""
     if len(names) > 1:
         yield Fault(at, "wipe", (names[-1],))
         yield Fault(at + a_while(roll, 2.0), "start_all")
 
 
 def damage(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Damage the disk of the last node: always the same disk, so that a majority stays intact."""
+    """Damage the last node's disk. Always choosing that node keeps a majority of disks intact."""
     if len(names) > 1:
         yield Fault(at, "kill", (names[-1],))
         yield Fault(at + 0.001, "flip_bit", (names[-1],))

@@ -108,7 +108,8 @@ def ring(cluster: Cluster) -> None:
         (a.name, b.name)
         for (i, a), (j, b) in permutations(enumerate(cluster.nodes), 2)
         if min((i - j) % count, (j - i) % count) > 1
-        or (count == 3 and (j - i) % count == 2)  # All three are neighbours: cut one direction.
+        # In a ring of three, all nodes are neighbours, so cut each link in one direction.
+        or (count == 3 and (j - i) % count == 2)
     ]
     cluster.cut("ring", cut)
 
@@ -201,7 +202,7 @@ def mend_disks(cluster: Cluster) -> None:
 
 def flip_bit(cluster: Cluster, name: Argument) -> None:
     if not cluster.judge.ledger:
-        return  # Until a new cluster is formed, it needs every disk.
+        return  # A new cluster cannot form unless all of its disks are intact.
     node = cluster.named(str(name))
     where = node.host.disk.flip_bit()
     if where is not None:
@@ -210,7 +211,7 @@ def flip_bit(cluster: Cluster, name: Argument) -> None:
 
 def wipe(cluster: Cluster, name: Argument) -> None:
     if not cluster.judge.ledger:
-        return  # Until a new cluster is formed, it needs every disk.
+        return  # A new cluster cannot form unless all of its disks are intact.
     node = cluster.named(str(name))
     node.kill()
     node.host.disk.wipe()

@@ -100,7 +100,7 @@ def usurp(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Figure 8 of the Raft paper: an entry of an old term can be lost even on a majority.
+    """Figure 8 of the Raft paper: an old term's entry can be lost even if a majority has it.
 
     Two leaders die, each with an entry that no other node has. The first leader returns, leads
     again, and sends its entry to its only follower. Both die before they have an entry of the new
@@ -113,8 +113,8 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at, "change_leader", (first,))
     at += roll.uniform(0.3, 0.6)
     back = roll.uniform(0.4, 0.6)
-    # A leader sends an entry before its own disk has it. So the leader is isolated before it dies,
-    # so that no other node gets the entry. The other nodes notice its death after the heal.
+    # A leader sends an entry before writing it to its own disk. To keep the entry from the other
+    # nodes, isolate the leader before it dies. They notice its death once the network is healed.
     yield Fault(at, "isolate", (first,))
     yield Fault(at + 0.03, "crash", (first, "driver.after_durable", 1, back, "kill"))
     at += 0.25
@@ -181,7 +181,8 @@ def lose_cache(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     leader, victim, behind, *_ = roll.sample(names, len(names))
     yield Fault(at, "change_leader", (leader,))
     at += 0.4
-    for direction in ((leader, behind), (behind, leader)):  # The victim still hears both nodes.
+    # Only `leader` and `behind` lose contact. `victim` stays connected to both.
+    for direction in ((leader, behind), (behind, leader)):
         yield Fault(at, "cut", direction)
     yield Fault(at, "crash", (victim, "storage.before_sync", 1, 0.05, "kill"))
     at += roll.uniform(0.2, 0.5)
@@ -224,7 +225,8 @@ def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """A node with a wrong wall clock leads for a moment; then all nodes may be down for a while."""
     one, other = roll.sample(names, 2)
     yield Fault(0.0, "skew", (one, an_error(roll)))  # This clock is wrong from the first entry on.
-    yield Fault(at - 1.0, "skew", (other, 0.0))  # This corrects the clock of *one* (see `skew`).
+    # While the clock of `one` is wrong, `skew` corrects that clock and leaves `other` alone.
+    yield Fault(at - 1.0, "skew", (other, 0.0))
     yield Fault(at, "skew", (other, an_error(roll)))
     yield Fault(at, "change_leader", (other,))
     if roll.random() < 0.5:
@@ -238,7 +240,7 @@ def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 def mislead_all(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001
     """All wall clocks are wrong by an hour for a while.
 
-    That is too little to remove ended tasks.
+    An hour is shorter than the retention time, so no finished task is removed early.
     """
     yield Fault(at, "skew_all", (roll.choice((-3.6e6, 3.6e6)),))
     yield Fault(at + roll.uniform(1.0, 3.0), "skew_all", (0.0,))

@@ -44,7 +44,8 @@ class Cluster:
         self.clients: list[str] = []  # Names of client hosts, for faults between clients and nodes.
         self._dice = dice(plan.seed, "supervisor")
         self._leader: SimulatedNode = self.nodes[0]  # The latest known leader.
-        self._cuts: dict[str, set[Direction]] = {}  # Directions that each kind of fault blocks.
+        # For each kind of fault, the (source, target) links that it blocks.
+        self._cuts: dict[str, set[Direction]] = {}
         self._is_healed = False
         self.is_busy_until = 0.0  # When the current fault of `disk_copies.py` ends.
 
@@ -104,7 +105,7 @@ class Cluster:
         return self._leader
 
     def named(self, name: str) -> SimulatedNode:
-        """The node that a fault names."""
+        """Return the node called *name*, or the leader if *name* is `LEADER`."""
         if name == LEADER:
             return self.leader
         return next(node for node in self.nodes if node.name == name)
@@ -129,7 +130,7 @@ class Cluster:
         return self.judge.members.names is not None
 
     def enlist(self) -> SimulatedNode:
-        """Start a new host that knows the members and is to become one of them."""
+        """Start a new node that knows the current members and is ready to be added as one."""
         name = self._next_name()
         node = self._node(name, [*sorted(self.members), name])
         self.nodes.append(node)
@@ -150,7 +151,7 @@ class Cluster:
     # Faults.
 
     def inject(self, fault: Fault) -> None:
-        """Inject *fault* now, unless it names a host that was removed."""
+        """Inject *fault* now, unless it targets a host that was removed."""
         self.world.record(str(fault).encode())
         if self.retired.isdisjoint(fault.args):
             injector.KINDS[fault.kind](self, *fault.args)
@@ -167,21 +168,21 @@ class Cluster:
                 node.process.resume()
 
     def cut(self, kind: str, directions: Iterable[Direction]) -> None:
-        """Block these directions until *kind* is healed."""
+        """Block traffic in *directions* until `heal_cuts` is called for this *kind* of fault."""
         cut = {pair for pair in directions if pair[0] != pair[1]}
         self._cuts.setdefault(kind, set()).update(cut)
         self.network.cut(cut)
         self.judge.calm.disturb_pairs(sorted(cut))
 
     def heal_cuts(self, kind: str) -> None:
-        """Unblock the directions that *kind* blocked, unless another kind blocks them, too."""
+        """Unblock the links that this *kind* of fault blocked, unless another kind blocks them."""
         healed = self._cuts.pop(kind, set()).difference(*self._cuts.values())
         self.judge.calm.disturb_pairs(sorted(healed))
         self.network.heal(healed)
 
     @property
     def cut_kinds(self) -> list[str]:
-        """The kinds of faults that block a direction now."""
+        """The kinds of faults that are currently blocking network traffic."""
         return list(self._cuts)
 
     def others(self, node: SimulatedNode) -> list[str]:

@@ -81,7 +81,7 @@ class Disk:
         else:
             del file.content[file.durable_bytes + kept :]
 
-    # Faults while no process uses the disk.
+    # These faults are injected while no process is using the disk.
 
     def wipe(self) -> None:
         """Delete everything, as if the disk had been replaced by a new one."""
@@ -109,7 +109,7 @@ class Disk:
         self.damage.append(where)
         return where
 
-    # The operations of storage.
+    # These methods implement the file operations of `SimulatedStorage`.
 
     def file(self, name: str) -> File:
         """Return a file by name."""
@@ -228,7 +228,8 @@ class _Appender:
 class _Draft:
     """A new file that is not visible until it is committed.
 
-    The draft of a killed process is lost here. The real storage deletes it at the next start.
+    If the process is killed, the simulation discards the file at once. The real storage deletes
+    such a file at the next start.
     """
 
     def __init__(self, disk: Disk) -> None:

@@ -68,8 +68,10 @@ class SimulatedLoop:
         self.as_asyncio = cast("asyncio.AbstractEventLoop", self)
         self.can_run = True
         self.is_dead = False
-        self.working: dict[Event, Callable[..., object]] = {}  # Running in an executor.
-        self._busy_until: dict[int, float] = {}  # Keys are `id(executor)`, which vary by run.
+        # The calls that are currently running in an executor.
+        self.working: dict[Event, Callable[..., object]] = {}
+        # When each executor becomes free. The keys are `id(executor)`, so they differ between runs.
+        self._busy_until: dict[int, float] = {}
         self._sockets = sockets
         self._work_seconds = work_seconds
         self._on_error = on_error
@@ -195,7 +197,7 @@ class SimulatedLoop:
     def _work(
         self, event: Event, future: asyncio.Future[T], func: Callable[..., T], args: Any
     ) -> None:
-        """Run the work of an executor's thread, which continues while the loop is paused."""
+        """Run a call that was submitted to an executor, even if the event loop is paused."""
         if self.working.pop(event, None) is None or self.is_dead:
             return
         self.world.acting = self
@@ -245,7 +247,7 @@ class SimulatedLoop:
         self.call_exception_handler(context)
 
     def start(self, main: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Start the process with *main*; it runs when the simulation does."""
+        """Schedule *main* as the process's main task. It starts once the simulation is running."""
         return self.create_task(main)
 
 

@@ -16,14 +16,14 @@ from quorate.chaos.simulation.hosts.clock import Dice, Event, World
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.streams import Closing, Connection, End, Opening, Stream
 
-# After a heal, held data arrives within this time, as TCP retransmits it (RFC 6298).
+# After a link is unblocked, TCP retransmits the delayed data within this time (RFC 6298).
 RETRANSMIT_SECONDS = 0.5
 
 Observer = Callable[[str, str, float, bytes], None]  # Source, target, time sent, content.
 
 
 class Link(NamedTuple):
-    """How one direction between two hosts behaves."""
+    """The network conditions from one host to another."""
 
     latency: tuple[float, float] = (0.0002, 0.002)  # In seconds, random for each packet.
     bytes_per_second: float = 125_000_000.0
@@ -60,9 +60,11 @@ class Network:
         self.world = world
         self.dice = dice
         self.usual = link
-        self.unusual: dict[tuple[str, str], Link] = {}  # Directions with their own link settings.
+        # Link settings that override `usual`, by (source, target).
+        self.unusual: dict[tuple[str, str], Link] = {}
         self.cuts: set[tuple[str, str]] = set()  # Blocked directions.
-        self.refusals: set[tuple[str, str]] = set()  # Directions in which connections are refused.
+        # The (source, target) pairs for which new connections are refused.
+        self.refusals: set[tuple[str, str]] = set()
         self.silent: set[str] = set()  # Hosts without power.
         self.holding: dict[Stream, None] = {}
         self.observe: Observer | None = None
@@ -138,7 +140,7 @@ class Network:
         return low + (high - low) * self.dice.random()
 
     def link(self, source: str, target: str) -> Link:
-        """How this direction behaves now."""
+        """The current network conditions from *source* to *target*."""
         return self.unusual.get((source, target), self.usual)
 
     def is_cut(self, source: str, target: str) -> bool:
@@ -158,11 +160,11 @@ class Network:
     # These methods inject faults.
 
     def cut(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Block *directions* from now on."""
+        """Block traffic for each (source, target) pair in *directions*."""
         self.cuts.update(directions)
 
     def heal(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Unblock *directions*; held data arrives after a random delay."""
+        """Unblock each (source, target) pair. Pending data arrives after a random delay."""
         self.cuts.difference_update(directions)
         for stream in self.holding:
             if not self.is_cut(stream.source, stream.target):

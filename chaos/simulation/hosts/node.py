@@ -64,7 +64,7 @@ class WatchedReplica(Replica):
 
     @property
     def engine(self) -> Engine:
-        """The consensus state, for checks."""
+        """The Raft engine, exposed for the invariant checks."""
         return self._engine
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
@@ -110,8 +110,10 @@ class SimulatedNode:
         self.replica: WatchedReplica | None = None
         self.process: SimulatedLoop | None = None
         self.is_powered = True
-        self.refuses_to_start: str | None = None  # Why, if its disk needs a manual repair.
-        self.has_exited = False  # The process exited, and the supervisor is to restart it.
+        # The reason why the node cannot start, if its disk needs a manual repair.
+        self.refuses_to_start: str | None = None
+        # True if the process has exited and the supervisor should restart it.
+        self.has_exited = False
         self.starts = 0
         self._world = world
         self._network = network
@@ -160,7 +162,7 @@ class SimulatedNode:
         self.process.start(self._main())
 
     def renew(self) -> None:
-        """Start; if the disk is damaged, first empty it, as the node's error message demands."""
+        """Start the node. Wipe a damaged disk first, as the node's error message advises."""
         if self.refuses_to_start:
             self.refuses_to_start = None
             self.host.disk.wipe()

@@ -95,7 +95,7 @@ class Stream:
         network.world.push(at, event)
 
     def break_off(self) -> None:
-        """Lose a random part of the data in flight, always the last part."""
+        """Drop a random amount from the end of the data in flight."""
         lost = self._network.dice.randint(0, self._sent - self._arrived)
         self._limit = self._sent - lost
 
@@ -107,7 +107,7 @@ class Stream:
         self._take(item, number, sent_at)
 
     def let_go(self) -> None:
-        """Deliver the data that a blocked direction held, if it is open again."""
+        """If the link is no longer blocked, deliver the data that was held back."""
         if self._network.is_cut(self.source, self.target):
             return
         self._network.holding.pop(self, None)
@@ -244,5 +244,5 @@ class Connection:
         return all(end.is_closing() or end.process.is_dead for end in self.ends)
 
     def joins(self, host: str, other: str) -> bool:
-        """Whether it connects these two hosts."""
+        """Whether this connection is between *host* and *other*."""
         return {self.near.process.host, self.far.process.host} == {host, other}

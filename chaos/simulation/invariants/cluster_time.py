@@ -1,9 +1,9 @@
 """Checks that dates and delays are correct, even if a minority of the clocks is wrong.
 
-The state's date never runs ahead of the real date, and delays are never cut short. At the end of
-the run the date is correct, even if there was no leader for some time. While the clocks of a
-majority are wrong, the cluster cannot know the correct time; after such a period only the date at
-the end is checked.
+The state machine's date must never be ahead of the real date, and delays must never end early. At
+the end of the run the date must be correct, even if there was no leader for some time. While the
+clocks of a majority are wrong, the cluster cannot know the correct time. After such a period, only
+the date at the end of the run is checked.
 """
 
 from __future__ import annotations
@@ -14,25 +14,27 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.machine import StateMachine
 
-TOLERANCE_MS = 3_000  # With slow links, the state's time can be this late.
-SETTLED_MS = 3_000  # How long the state may take to follow corrected clocks.
+TOLERANCE_MS = 3_000  # With slow links, the state machine's clock can lag by this much.
+# How long the state machine's clock may stay wrong after the hosts' clocks are corrected.
+SETTLED_MS = 3_000
 
 
 class Moment(NamedTuple):
-    """The real time at which an entry was applied, and the state's time after this entry."""
+    """When an entry was applied, in real time and on the state machine's clock."""
 
     real_ms: int
     state_ms: int
 
 
 class Timekeeping:
-    """Compares the state's time with the real time, entry by entry."""
+    """Compares the state machine's clock with the real time, entry by entry."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
         self._base: Moment | None = None  # The first entry with a correct date.
         self._was_unknowable = False
-        self._is_known_since_ms: int | None = None  # Since when most clocks have been right.
+        # The time since which a majority of the clocks has been correct.
+        self._is_known_since_ms: int | None = None
         self._late_ms = 0
 
     def after(self, real_ms: int, *, are_clocks_right: bool) -> Iterator[tuple[str, str]]:
@@ -54,12 +56,15 @@ class Timekeeping:
         if -self._late_ms > TOLERANCE_MS:
             yield (
                 "dates do not run ahead",
-                f"{-self._late_ms} ms ahead at entry {machine.applied_index}",
+                f"the cluster's date is {-self._late_ms} ms ahead at entry {machine.applied_index}",
             )
         passed_ms = real_ms - self._base.real_ms
         counted_ms = machine.wall_time_ms - self._base.state_ms
         if counted_ms > passed_ms + TOLERANCE_MS:
-            yield "delays are not cut short", f"{counted_ms} ms were counted in {passed_ms} ms"
+            yield (
+                "delays are not cut short",
+                f"the cluster's clock advanced {counted_ms} ms in {passed_ms} ms of real time",
+            )
 
     def finished(self) -> Iterator[tuple[str, str]]:
         """Check the date at the end of the run, when all nodes are connected again."""
@@ -68,4 +73,4 @@ class Timekeeping:
         real_ms = date_ms + self._late_ms
         is_known = since_ms is not None and real_ms - since_ms > SETTLED_MS
         if self._machine.version >= DATES_FROM and is_known and abs(self._late_ms) > TOLERANCE_MS:
-            yield "the date is correct at the end", f"the state is {self._late_ms} ms late"
+            yield "the date is correct at the end", f"the date is {self._late_ms} ms behind"

@@ -1,7 +1,7 @@
 """Checks limits, keys and unique tasks against the log's events, using simple lists and scans.
 
-It knows the options of each task, and the limits and queue settings that operators made. It does
-not use the gates and sub-queues with which the state machine decides.
+It knows the options of each task, and the limits and queue settings that operators made. It is
+independent of the state machine's own scheduling structures (`Gate` objects and sub-queues).
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _Share(NamedTuple):
 
 
 class FlowPromises:
-    """Follows all tasks that have not been removed."""
+    """Tracks all tasks that have not been removed."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
@@ -64,9 +64,9 @@ class FlowPromises:
         # For each queue and key, the tasks that are due and unfinished, in order.
         self._lines: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._running: dict[str, _Submitted] = {}
-        # Unfinished unique tasks that are equal, by queue and digest.
+        # The ids of unfinished unique tasks, grouped by queue and digest.
         self._unfinished: defaultdict[tuple[str, bytes], list[str]] = defaultdict(list)
-        # When the newest task with a unique period was submitted, by queue and digest.
+        # For tasks that are unique for a period: the last submission time, by queue and digest.
         self._recent: dict[tuple[str, bytes], int] = {}
         # When tasks started, for each limit with a rate.
         self._starts: defaultdict[tuple[str | None, ...], list[int]] = defaultdict(list)
@@ -153,7 +153,10 @@ class FlowPromises:
             now_ms = self._machine.wall_time_ms
             since_ms = now_ms - self._recent.get(key, -unique.period_ms)
             if since_ms < unique.period_ms:
-                yield "a unique task is submitted once", f"{new.id} came after only {since_ms} ms"
+                yield (
+                    "a unique task is submitted once",
+                    f"{new.id} duplicates a task from {since_ms} ms ago",
+                )
             self._recent[key] = now_ms
 
     def _started(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
@@ -165,7 +168,10 @@ class FlowPromises:
         for limit, units, concurrency, rate in self._shares(task):
             used = self._used(limit)
             if is_certain and concurrency is not None and used + units > concurrency:
-                yield "no limit is exceeded", f"{task.id} started with {used} used of {limit}"
+                yield (
+                    "no limit is exceeded",
+                    f"{task.id} started while {used} units of {limit} were in use",
+                )
             if is_certain and rate is not None and not self._is_in_time(limit, rate, now_ms):
                 yield "no rate is exceeded", f"{task.id} started too early for {limit}"
             if rate is not None:
@@ -189,7 +195,10 @@ class FlowPromises:
         return sum(share.units for share in taken if share.limit == limit)
 
     def _is_in_time(self, limit: tuple[str | None, ...], rate: Rate, now_ms: int) -> bool:
-        """Whether a start now keeps to the rate in every period that begins at an earlier start."""
+        """Whether a task may start now without exceeding *rate*.
+
+        The rate is checked over the interval from each earlier start until now.
+        """
         starts = self._starts[limit]
         return all(
             (len(starts) - at - rate.burst) * rate.period_ms < (now_ms - began_ms) * rate.count + 1

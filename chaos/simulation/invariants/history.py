@@ -27,9 +27,10 @@ class Replayed(NamedTuple):
     """The results of replaying the merged log."""
 
     positions: Mapping[str, list[int]]  # Tag -> the indexes of the entries that contain it.
-    replies: Mapping[str, Any]  # Tag -> the reply to its first command.
+    replies: Mapping[str, Any]  # For each tag, the reply to the first command with that tag.
     events: Sequence[Event]
-    answers: Mapping[int, Any]  # The correct answer to each read, by its position.
+    # The correct answer to each read, keyed by its position in the list of reads.
+    answers: Mapping[int, Any]
     machine: StateMachine
     accepted: Sequence[AcceptedOutcome]
     answered: Mapping[int, Answered]  # By index: the entry's commands with their replies.
@@ -37,7 +38,7 @@ class Replayed(NamedTuple):
 
 
 class AcceptedOutcome(NamedTuple):
-    """An accepted outcome, and the newest lease tokens of its task at that time."""
+    """An accepted `Complete` or `Fail`, with the task's newest lease tokens at that time."""
 
     command: Complete | Fail
     newest: tuple[int, ...]
@@ -123,7 +124,7 @@ class Done(NamedTuple):
 
 
 def _accepted_outcomes(done: Done, tokens: dict[str | None, int]) -> Iterator[AcceptedOutcome]:
-    """Yield the outcomes that an entry accepted, and update *tokens*."""
+    """Yield the entry's accepted `Complete` and `Fail` commands, and update *tokens*."""
     leased = [
         (event.task_id, event.lease_token or 0) for event in done.events if event.kind == "leased"
     ]
@@ -254,7 +255,7 @@ def _leases(replayed: Replayed) -> Iterator[Finding]:
             early_ms = graced_until_ms - event.time_ms
             yield (
                 "no worker is lost in the grace period",
-                f"{event.worker_id} was lost {early_ms} ms before the end of this period",
+                f"{event.worker_id} was declared lost {early_ms} ms before the grace period ended",
             )
 
 

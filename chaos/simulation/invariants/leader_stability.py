@@ -1,7 +1,7 @@
 """Checks that a healthy leader is not deposed, and that a leader without a majority steps down.
 
-A leader is healthy under two conditions. A majority has had time to hear it. And for
-SETTLED_SECONDS, no fault has disturbed the leader, this majority, or the connections between them.
+A leader is healthy if two conditions hold. First, its messages have had time to reach a majority.
+Second, no fault has affected the leader, that majority or their connections for `SETTLED_SECONDS`.
 Nothing may depose a healthy leader, not even a node that returns in a later term.
 """
 
@@ -16,12 +16,13 @@ from quorate.chaos.simulation.hosts.network import Network
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
-SETTLED_SECONDS = 5.0  # In this time, a connection is restored and a node catches up.
-HEARD_SECONDS = 0.5  # If a majority does not hear a new leader in this time, it can elect another.
+SETTLED_SECONDS = 5.0  # Long enough for a node to reconnect and catch up.
+# A new leader must reach a majority within this time, or another leader may be elected.
+HEARD_SECONDS = 0.5
 
 
 class Calm:
-    """Records when each node and each pair of nodes was last disturbed."""
+    """Records when a fault last affected each node and each link between two nodes."""
 
     def __init__(self, world: World, network: Network) -> None:
         self._world = world
@@ -32,15 +33,15 @@ class Calm:
         self._electorates: dict[str, tuple[tuple[str, ...], float]] = {}
 
     def disturb(self, name: str, *, until: float = 0.0) -> None:
-        """Note that *name* is disturbed now, or until a later time."""
+        """Record that a fault affects the node *name* now, and lasts to *until* if given."""
         self._nodes[name] = max(self._nodes.get(name, 0.0), until, self._world.now)
 
     def mend(self, name: str) -> None:
-        """Note that the disturbance of *name* ends now."""
+        """Record that the fault on the node *name* ends now."""
         self._nodes[name] = self._world.now
 
     def disturb_pairs(self, directions: Iterable[tuple[str, str]]) -> None:
-        """Note that these directions change now: a cut, a heal or a reset."""
+        """Record that the links in *directions* were just cut, healed or reset."""
         for pair in directions:
             self._pairs[frozenset(pair)] = self._world.now
 

@@ -26,12 +26,12 @@ from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX
 
 Finding = tuple[str, str]  # The rule, and what violated it.
 
-IN_FORCE_FROM = 3  # The rules apply from this version of the state machine on.
+IN_FORCE_FROM = 3  # These checks apply to this version of the state machine and later ones.
 _LOST = "worker lost"
 # If a task is blamed for lost workers, its error begins with one of these texts. The second text
-# was used before version 3 of the rules.
+# was used before version 3 of the state machine.
 _BLAMED = ("the worker was lost", "its worker was lost")
-# Errors that no worker reported, so they do not show that the worker survived the task.
+# These errors do not come from a worker, so they do not prove that it survived the task.
 _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
 _ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "released")
 
@@ -55,7 +55,7 @@ class Losses:
         self._timers_run_ms = self._machine.cluster_time_ms
 
     def hear(self, answered: Sequence[tuple[Command[Any], Any]]) -> None:
-        """Note which workers sent an entry's commands."""
+        """Record a sign of life for each worker that sent a command in this log entry."""
         for command, _ in answered:
             worker = None
             if isinstance(command, Register):
@@ -91,7 +91,10 @@ class Losses:
         held = self._held[worker]
         suspects = [each for each in (task, *held) if each in self._suspects]
         if held and suspects:
-            yield "a suspect runs alone", f"{worker} got {task} beside {', '.join(held)}"
+            yield (
+                "a suspected task runs alone",
+                f"{worker} got {task} beside {', '.join(held)}",
+            )
         state = self._machine.state
         due_ms = max(self._heard.get(worker, 0) + state.lease_ms, state.grace_until_ms)
         if due_ms <= self._timers_run_ms:
@@ -108,7 +111,8 @@ class Losses:
                     "a worker keeps a task for a whole lease",
                     f"{worker} had {task} for only {now_ms - since_ms} ms",
                 )
-        for task in list(held)[: self._slots.get(worker)]:  # The others were leased ahead.
+        # Tasks beyond the worker's slots were only prefetched, so they are not blamed.
+        for task in list(held)[: self._slots.get(worker)]:
             self._suspects[task] = self._suspects.get(task, 0) + (len(held) == 1)
 
     def _ended(self, event: Event, task: str) -> Iterator[Finding]:

@@ -27,7 +27,7 @@ class Members:
         return known == configuration
 
     def include(self, name: str) -> bool:
-        """Whether *name* is a member, or may be one because the cluster is not formed."""
+        """Whether *name* is a member. Before the cluster has formed, this is always true."""
         return self.names is None or name in self.names
 
     def changes(self) -> Counter[tuple[str, str]]:
@@ -64,6 +64,6 @@ def judge_orders(
     for change in sorted({*possible, *changes}):
         if not confirmed[change] <= changes[change] <= possible[change]:
             unknown = possible[change] - confirmed[change]
-            reported = f"confirmed {confirmed[change]} times and unknown {unknown} times"
+            reported = f"confirmed {confirmed[change]} times, with {unknown} unknown outcomes"
             what = f"{' '.join(change)} happened {changes[change]} times, but was {reported}"
             yield "membership changes match their reported outcomes", what

@@ -1,7 +1,8 @@
 """Checks queues, idempotency keys, bulk operations and workers while the log is replayed.
 
-Each rule remembers the state machine's replies: what a reply says about a queue, a key or a worker
-must hold in all later entries. The order of effects within one entry is not checked.
+The checks record the state machine's replies. Later log entries must be consistent with what a
+reply said about a queue, a key or a worker.
+The order of effects within one entry is not checked.
 """
 
 from __future__ import annotations
@@ -55,8 +56,9 @@ _CHANGED_BY = {
     OperationKind.CANCEL: WAITING,
     OperationKind.DELETE: (*WAITING, *_ENDED, TaskStatus.COMPLETED),
 }
-_STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start an operation.
-_NO_CHANGE = ("ready", "progress", "cancel_requested")  # Not counted as a change of the task.
+_STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.
+# These kinds of events do not count as a change to the task.
+_NO_CHANGE = ("ready", "progress", "cancel_requested")
 
 
 class _Known(NamedTuple):
@@ -116,14 +118,14 @@ class _Begun(NamedTuple):
 class _LastSeen:
     """The last known state of a task."""
 
-    submitted: int  # Log index of its submission.
-    moved: int  # Log index of its last change.
+    submitted: int  # The log index at which the task was submitted.
+    moved: int  # The log index at which the task last changed.
     status: str | None
-    moved_ms: int  # Wall time of its last change.
+    moved_ms: int  # The wall time at which the task last changed.
 
 
 class Promises:
-    """The rules for queues, keys, bulk operations and workers."""
+    """Checks the invariants of queues, idempotency keys, bulk operations and workers."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
@@ -201,7 +203,10 @@ class Promises:
         return any(bodies.setdefault(key, body) != body for key, body in keyed)
 
     def _forget_key(self, key: str) -> None:
-        """Forget a key after a day by the state machine's clock, which may have been wrong."""
+        """Forget *key* if it is a day old.
+
+        Its age is measured on the state machine's clock, even if that clock was wrong.
+        """
         if self._is_a_day_old(self._keys_since_ms.get(key)):
             del self._keys[key], self._keys_since_ms[key]
 
@@ -235,7 +240,10 @@ class Promises:
             )
 
     def _may_be_removed(self, event: Event, *, is_named: bool) -> bool:
-        """Whether the task was removed by id, selected by a bulk operation, or kept long enough."""
+        """Whether removing the task was allowed.
+
+        A task may be removed by id, by a bulk operation, or when its retention time is over.
+        """
         place = self._places.get(event.task_id or "")
         if place is None:
             return False
@@ -270,7 +278,7 @@ class Promises:
     # Bulk operations.
 
     def _finished(self, index: int) -> Iterator[Finding]:
-        """Check that a finished operation has left none of its selected tasks unchanged."""
+        """Check that each finished bulk operation has changed every task that it selected."""
         operations = self._machine.state.operations
         for id_, begun in list(self._begun.items()):
             known = operations.find(DEFAULT_NAMESPACE, id_)

@@ -118,12 +118,13 @@ class Applied(NamedTuple):
     command: bytes | None
     state_hash: bytes
     node: str
-    real_ms: int | None = None  # The correct date at that time; None for a hand-made log.
+    # The real date at which the entry was applied, or None if the log was built by hand.
+    real_ms: int | None = None
     are_clocks_right: bool = True  # Whether the clocks of a majority were right.
 
 
 class Judge:
-    """The witness (node.Witness) that checks the invariants."""
+    """Observes all nodes and checks the invariants. Implements `node.Witness`."""
 
     def __init__(self, world: World, network: Network) -> None:
         self.violations: list[Violation] = []
@@ -132,12 +133,13 @@ class Judge:
         self.members = Members()
         self.happened: Counter[str] = Counter()  # How often each effect occurred, by name.
         self.calm = Calm(world, network)
-        self.were_clocks_wrong = False  # Whether most clocks were wrong since the newest entry.
+        # Whether most clocks have been wrong at any time since the newest entry was applied.
+        self.were_clocks_wrong = False
         self.excuses: dict[str, str] = {}  # Injected disk faults, by node.
         self.nodes: list[SimulatedNode] = []
         self.tell: Callable[[str], None] = _discard  # Writes a line to the event log.
         self._world = world
-        self._newest = 0  # The highest index in the ledger.
+        self._newest = 0  # The highest log index in `self.ledger`.
         self._outvoting = Outvoting()
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
@@ -265,7 +267,7 @@ class Judge:
         self.calm.took_over(node.name)
         self._world.record(b"leads", node.name.encode(), b"%d" % term)
         other = self.leaders.get(term)
-        # Not even the same node may win a term twice, because then it has forgotten its vote.
+        # A node must not win the same term twice: that would mean it had forgotten its vote.
         # The exception is a node that is a majority by itself. It may win before its vote is on
         # disk, and after a crash win the same term again.
         if other is not None and (other != node.name or engine.configuration.votes_needed > 1):
@@ -303,7 +305,7 @@ class Judge:
         if self.calm.is_deposed_without_need(node, *self._members(engine)):
             self.broken(
                 "a healthy leader is not deposed",
-                f"{node.name} lost term {term} with a healthy disk and a majority in reach",
+                f"{node.name} was deposed in term {term} despite a healthy disk and majority",
             )
 
     def _members(self, engine: Engine) -> tuple[list[SimulatedNode], list[str]]:
@@ -311,7 +313,7 @@ class Judge:
         members = [member.id for member in engine.configuration.members]
         return [node for node in self.nodes if node.name in members], members
 
-    # Expensive checks, at intervals.
+    # These checks are expensive, so they run only periodically.
 
     def look(self) -> None:
         """Compare logs, check all state machines, and report unhandled exceptions of tasks."""
@@ -387,7 +389,8 @@ def parting(engine: Engine, other: Engine) -> int | None:
     same = theirs[first + 1 - theirs[0][1] : last + 1 - theirs[0][1]]
     if head == same:
         return None
-    # Evicted commands are applied, so the comparison of applied entries covers them.
+    # Skip commands that were evicted from memory. They have already been applied, and applied
+    # entries are compared separately.
     pairs = zip(head, same, strict=True)
     different = (a for a, b in pairs if a != b and (a[2] != b[2] or EVICTED not in (a[0], b[0])))
     return next((entry[1] for entry in different), None)

@@ -1,7 +1,7 @@
 """Checks that schedules handle each due time (moment) once, and that no task runs early.
 
-It follows each schedule through the events of the log, and computes the schedule's moments itself.
-From the state machine it reads only the clocks, and the moment of a task.
+It follows each schedule through the events of the log, and computes the due times itself.
+From the state machine it reads only the clocks and each task's due time.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from quorate.cluster.state_machine.schedules.records import CatchUp, Definition,
 
 Finding = tuple[str, str]  # The rule, and what violated it.
 
-ON_TIME_MS = 10_000  # A moment that is handled at most this late counts as on time.
-SLACK_MS = 5_000  # While there is a leader, no schedule is later than this.
+ON_TIME_MS = 10_000  # A scheduled task counts as on time if it is at most this late.
+SLACK_MS = 5_000  # While there is a leader, a schedule may fall behind by at most this much.
 
 
 @dataclass(slots=True)
@@ -34,10 +34,10 @@ class _Followed:
     """One schedule, as its events describe it."""
 
     definition: Definition
-    start_ms: int  # Only moments after this time are counted.
-    heard_ms: int  # Cluster time of its newest event.
-    done: int = 0  # Moments that had a task, or were counted as missed or skipped.
-    is_in_order: bool = True  # Whether moments must be handled in order.
+    start_ms: int  # Only due times later than this are counted.
+    heard_ms: int  # The cluster time of the schedule's newest event.
+    done: int = 0  # How many due times produced a task, or were counted as missed or skipped.
+    is_in_order: bool = True  # Whether the due times must be handled in chronological order.
     is_paused: bool = False
 
     @property
@@ -47,17 +47,18 @@ class _Followed:
         return every_ms
 
     def number_of(self, moment_ms: int) -> int:
-        """The number of this moment, counted from 1 at the start."""
+        """The sequence number of a due time. The first one after `start_ms` is number 1."""
         return moment_ms // self.every_ms - self.start_ms // self.every_ms
 
 
 class SchedulePromises:
-    """Follows all schedules and their unfinished tasks."""
+    """Tracks all schedules and their unfinished tasks."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._followed: dict[str, _Followed] = {}  # By name.
-        self._open: defaultdict[str, set[str]] = defaultdict(set)  # Tasks, by schedule.
+        # The ids of the unfinished tasks of each schedule.
+        self._open: defaultdict[str, set[str]] = defaultdict(set)
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
@@ -93,7 +94,8 @@ class SchedulePromises:
         """Note the commands that affect all schedules."""
         for command in commands:
             for each in self._followed.values():
-                if isinstance(command, SetCalendar):  # The new calendar may repeat moments.
+                # After the calendar has changed, a due time may occur a second time.
+                if isinstance(command, SetCalendar):
                     each.is_in_order = False
                 elif isinstance(command, BeginTerm):
                     each.heard_ms = self._machine.cluster_time_ms
@@ -111,7 +113,7 @@ class SchedulePromises:
         known.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
     def _happened(self, event: Event, name: str) -> None:
-        """Note an event of the schedule itself."""
+        """Record an event that concerns the schedule rather than one of its tasks."""
         if event.kind == "schedule_deleted":
             del self._followed[name]
             return
@@ -125,31 +127,33 @@ class SchedulePromises:
             followed.done += int((event.error or "").partition(" ")[0])
 
     def _submitted(self, name: str, task_id: str) -> Iterator[Finding]:
-        """Check the task of a moment."""
+        """Check a task that the schedule *name* has submitted."""
         followed = self._followed[name]
         followed.heard_ms = self._machine.cluster_time_ms
         followed.done += 1
         task = self._machine.answer(GetTask(task_id))
-        if task is None or task.run_at_ms is None:  # The entry also removed the task.
+        # The log entry that submitted the task may also have removed it.
+        if task is None or task.run_at_ms is None:
             return
         definition = followed.definition
         late_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms - task.run_at_ms
-        # If the calendar was set back, a moment that waited may be in the future again. Its task
-        # then waits, too.
+        # If the calendar was set back, an overdue time may be in the future again. The task is then
+        # submitted, but waits until that time.
         is_waiting = task.status is TaskStatus.SCHEDULED and not followed.is_in_order
         if late_ms < 0 and not is_waiting:
             yield "no scheduled task runs before it is due", f"{name} ran {-late_ms} ms early"
         is_late = late_ms > ON_TIME_MS + definition.jitter_ms
-        # All intervals are shorter than `ON_TIME_MS`, so a late moment is never the latest one.
+        # All simulated intervals are shorter than `ON_TIME_MS`. So if a task is late, a newer one
+        # is already due, and only `CatchUp.ALL` may still run the late task.
         if is_late and followed.is_in_order and definition.catch_up is not CatchUp.ALL:
-            yield "late moments run only if `catch_up` allows it", f"{name} ran {late_ms} ms late"
+            yield "late tasks run only if `catch_up` allows it", f"{name} ran {late_ms} ms late"
         if definition.overlap is not Overlap.ALLOW and self._open[name]:
             yield "tasks of a schedule do not overlap", f"{name} ran beside {self._open[name]}"
         number = followed.number_of(task.run_at_ms)
         if followed.is_in_order and number != followed.done:
             yield (
-                "each due time of a schedule has one task, or is counted",
-                f"{name}: moment {number} was handled as number {followed.done}",
+                "each due time of a schedule has one task, or is counted as missed or skipped",
+                f"{name}: due time number {number} was handled as number {followed.done}",
             )
 
     def _move(self, event: Event, name: str, task_id: str) -> None:

@@ -21,11 +21,11 @@ Finding = tuple[str, str]  # The rule, and what violated it.
 class _Task(NamedTuple):
     queue: str
     tenant: str | None
-    is_free: bool  # Whether it waits only for its turn and a worker, not for a key or a limit.
+    is_free: bool  # True if the task has no key or limit that could hold it back.
 
 
 class TenantTurns:
-    """Follows the waiting tasks of each tenant."""
+    """Tracks the waiting tasks of each tenant."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -42,7 +42,7 @@ class TenantTurns:
             task = self._tasks.get(event.task_id or "")
             if task is None or event.task_id is None:
                 continue
-            # Tasks of lost workers run alone, so they start out of order.
+            # A task whose worker was lost must run alone on a worker, so it may start out of order.
             is_suspect = self._is_suspect(event.task_id)
             if event.kind == "leased" and not is_suspect:
                 yield from self._started(task)

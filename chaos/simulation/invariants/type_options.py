@@ -1,6 +1,6 @@
-"""Checks the options of task types, and that a run that never started is not an attempt.
+"""Checks the options of task types, and that a failure to start a task uses up no attempt.
 
-As in `queues.py`, each rule remembers the state machine's replies.
+As in `queues.py`, the checks compare each log entry with the state machine's earlier replies.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 Finding = tuple[str, str]  # The rule, and what violated it.
 
 _QUEUE_LEFT_OUT = 1  # This bit of `Kind.left_out` says that no queue was given.
-_TRIES = 16  # The limit for a task that no worker can start.
+_TRIES = 16  # A task may fail for good once workers have failed to start it this many times.
 
 
 class TypePromises:
@@ -35,7 +35,8 @@ class TypePromises:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._queues: dict[str, str | None] = {}  # Queue of each type.
-        self._submitted: dict[str, NewTask] = {}  # By task id, without fields that may vary.
+        # Submitted tasks by id, without the fields that may differ in a repeated submission.
+        self._submitted: dict[str, NewTask] = {}
         self._unstarted: Counter[str] = Counter()
 
     def after(
@@ -55,7 +56,10 @@ class TypePromises:
     def _submit(
         self, command: Submit, reply: Any, queues: dict[str | None, str | None]
     ) -> Iterator[Finding]:
-        """A repeated submission is the same task; a task without a queue gets its type's queue."""
+        """Check that a repeated submission is not refused, and that each task is in its queue.
+
+        A task that was submitted without a queue must be in the queue of its type.
+        """
         if isinstance(reply, Refused):
             if reply.refusal is Refusal.ID_CONFLICT and not self._is_conflict(command):
                 yield "a repeated body is the same task", reply.detail
@@ -75,7 +79,7 @@ class TypePromises:
         return any(self._submitted.get(new.id, _body(new)) != _body(new) for new in command.tasks)
 
     def _fail(self, command: Fail, reply: Accepted) -> Iterator[Finding]:
-        """A run that never started is not an attempt."""
+        """Check that a task does not use up an attempt when a worker fails to start it."""
         if reply.is_duplicate or self._machine.version < 3:
             return
         if command.started:
@@ -86,7 +90,7 @@ class TypePromises:
         if reply.status is TaskStatus.FAILED and tries < _TRIES:
             yield (
                 "a run that never started is not an attempt",
-                f"{command.task_id} failed after {tries} such runs",
+                f"{command.task_id} failed after only {tries} runs that never started",
             )
 
 
