@@ -1,4 +1,4 @@
-"""Compare the state machine's own account of its memory with the growth of the process.
+"""Compare the state machine's estimate of its memory use with the actual growth of the process.
 
     python benchmarks/accounting.py waiting
 
@@ -40,7 +40,10 @@ class Accounted(NamedTuple):
 
     @property
     def ratio(self) -> float:
-        """Counted bytes, divided by the growth of the process. Above 1, the count is too high."""
+        """The state machine's memory estimate, divided by the actual growth of the process.
+
+        A ratio above 1 means that the estimate is too high.
+        """
         return self.accounted_bytes / self.grown_bytes
 
 
@@ -134,7 +137,7 @@ MIXES: Mapping[str, Callable[[Log], None]] = {
 
 
 def accounted_ratios(mixes: Mapping[str, object] = MIXES) -> Iterator[tuple[str, Accounted]]:
-    """Measure each mix in its own process."""
+    """Measure each mix of tasks in its own process."""
     for name in mixes:
         done = subprocess.run(
             [sys.executable, __file__, name], check=True, capture_output=True, text=True
@@ -144,7 +147,7 @@ def accounted_ratios(mixes: Mapping[str, object] = MIXES) -> Iterator[tuple[str,
 
 
 def main() -> int:
-    """Measure one mix in this process."""
+    """Measure the memory use of one mix of tasks in this process."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("mix", choices=tuple(MIXES))
     mix = MIXES[parser.parse_args().mix]

@@ -60,7 +60,7 @@ def staged(operations: int) -> Evidence:
 def main() -> int:
     """Measure, print the results, and return 0 if the target was met."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--json", action="store_true", help="print one line, for programs")
+    parser.add_argument("--json", action="store_true", help="print the JSON on one line")
     parser.add_argument("--operations", type=int, default=1_000_000)
     options = parser.parse_args()
     evidence = staged(options.operations)

@@ -81,7 +81,7 @@ def _forget(answered: asyncio.Future[Answer]) -> None:
 
 @asynccontextmanager
 async def child(*arguments: str) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run this program in another role, and close its stdin when the context ends."""
+    """Run this script as a subprocess with *arguments*. Close its stdin when the context exits."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, __file__, *arguments),
         stdin=asyncio.subprocess.PIPE,

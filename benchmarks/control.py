@@ -64,7 +64,7 @@ class Process:
 
     @property
     def is_running(self) -> bool:
-        """Whether the process has not ended; a frozen one counts as running."""
+        """Whether the process is still alive. A frozen process counts as running."""
         return self._process.returncode is None
 
     async def ask(self, op: str, **arguments: Any) -> Any:
@@ -132,7 +132,7 @@ def cpu_seconds_of(pid: int) -> float:
 def has_children(pid: int) -> bool:
     """Whether a process has child processes. A node has one while it writes a snapshot."""
     for file in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError):  # It has ended in the meantime.
+        with suppress(OSError):  # The process may have exited since /proc was listed.
             if int(file.read_text().rpartition(")")[2].split()[1]) == pid:
                 return True
     return False

@@ -73,8 +73,8 @@ async def measure_open_dashboards(rounds: int) -> Results:
             without.append(await _load(built))
             async with _tabs(built.urls[0], DASHBOARDS):
                 with_them.append(await _load(built))
-            say(f"  processor time a task: {without[-1]:.4f} ms without open dashboards")
-            say(f"                         {with_them[-1]:.4f} ms with them")
+            say(f"  processor time per task: {without[-1]:.4f} ms without open dashboards")
+            say(f"                           {with_them[-1]:.4f} ms with them")
     ratio = median(with_them) / median(without)
     details = {"without_ms": rounded(without), "with_ms": rounded(with_them)}
     return {"dashboards_cpu_ratio": Result(value=ratio, bar=1.03, details=details)}

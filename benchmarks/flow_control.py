@@ -1,4 +1,4 @@
-"""Compare what tasks cost with and without flow control, while a million others wait.
+"""Compare the cost of a task with and without flow control, with a million tasks queued.
 
     python benchmarks/flow_control.py
     python benchmarks/flow_control.py --tasks 100000 --rounds 1
@@ -61,8 +61,8 @@ async def measure(tasks: int, rounds: int) -> Results:
 async def _prepare(built: TaskCluster, tasks: int, *, is_limited: bool) -> None:
     async with Client(built.urls) as client:
         if is_limited:
-            # The limit equals the number of the workers' slots. So it is always used up, but as
-            # many tasks run as in the other cluster.
+            # Set the limit to the total number of worker slots. The limit is then always reached,
+            # yet this cluster runs as many tasks at once as the cluster without flow control.
             await client.set_limit(LIMIT, concurrency=built.slots)
             await client.set_queue("default", tenant_concurrency=2)
         await client.pause_queue("default")

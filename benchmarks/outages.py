@@ -1,6 +1,6 @@
 """Measurements of outages: how long they last after a fault, and whether load alone causes one.
 
-Results are the worst of all rounds, unless the key says otherwise.
+Each result is the worst value of all rounds, unless its name says otherwise.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Counts the functions and files that a task passes, from `POST /tasks` to its completion.
+"""Counts the functions and files involved in a task, from `POST /tasks` to its completion.
 
 The client and the worker use the same follower. `README.md` defines the counts.
 """
@@ -22,7 +22,8 @@ from comparison.processes import BENCHMARKS, HOST, clean_up_on_sigterm, in_new_d
 from comparison.servers import get, start_quorate
 
 TASKS = 15
-PAUSE_SECONDS = 0.23  # A traced task ends within this time. No timer of a node has this period.
+# Long enough for a traced task to finish, and different from the period of every timer in a node.
+PAUSE_SECONDS = 0.23
 HANDLER = """
 from {package} import task
 
@@ -41,14 +42,15 @@ class Call(NamedTuple):
     event: str
 
 
-Trace = dict[str, list[Call]]  # The calls of the follower, the leader and the worker.
-Functions = dict[tuple[str, str], str]  # For a file and a name, the first process that calls it.
+Trace = dict[str, list[Call]]  # The recorded calls of each process: follower, leader and worker.
+# Maps (file, function name) to the first process that calls the function.
+Functions = dict[tuple[str, str], str]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--source", type=Path, default=BENCHMARKS.parent, help="another checkout")
-    parser.add_argument("--list", action="store_true", help="print the functions in their order")
+    parser.add_argument("--list", action="store_true", help="print the functions in call order")
     options = parser.parse_args()
     if not (options.source / "node/cli.py").exists():
         parser.error(f"--source must be a checkout of Quorate, not {options.source}")
@@ -73,7 +75,7 @@ def trace_tasks(source: Path) -> list[Trace]:
         worker = processes.start("worker", command, environment)
         pids = {"follower": follower.pid, "leader": leader.pid, "worker": worker}
         with closing(HTTPConnection(HOST, follower.port)) as connection:
-            run_task(connection)  # After this task, the worker is connected.
+            run_task(connection)  # A warm-up task ensures that the worker is connected.
             for pid in pids.values():
                 os.kill(pid, signal.SIGUSR2)
             starts = [run_task(connection) for _ in range(TASKS + 1)]
@@ -86,8 +88,8 @@ def trace_tasks(source: Path) -> list[Trace]:
 
 
 def run_task(connection: HTTPConnection) -> float:
-    """Submit a task, wait for its completion, and return when it was submitted."""
-    time.sleep(PAUSE_SECONDS / 4)  # The previous request must be over.
+    """Submit a task, wait for its completion, and return its submission time."""
+    time.sleep(PAUSE_SECONDS / 4)  # Let the node finish handling the previous request.
     start = time.monotonic()
     body = json.dumps({"type": "nothing", "data": "x" * 100}).encode()
     connection.request("POST", "/tasks", body, {"Content-Type": "application/json"})
@@ -110,9 +112,9 @@ def until_completion(trace: Trace, start: float) -> Trace:
 
 
 def typical_path(traces: list[Trace]) -> Functions:
-    """The path with the median number of returns.
+    """Return the median call path, ranked by how often a path revisits a file.
 
-    It has only the functions that ran for every task, which excludes timers and heartbeats.
+    The path includes only functions that ran for every task, which excludes timers and heartbeats.
     """
     paths: list[Functions] = [{} for _ in traces]
     for process in traces[0]:
@@ -138,7 +140,7 @@ def count(path: Functions) -> dict[str, object]:
 
 
 def print_path(path: Functions) -> None:
-    """Print one line for each visit to a file. An arrow marks a return."""
+    """Print the path, one line per visit to a file. An arrow marks a file visited before."""
     seen = set()
     for file, group in groupby(path, key=lambda function: function[0]):
         functions = list(group)

@@ -1,6 +1,7 @@
 """Compares Quorate with RabbitMQ quorum queues and NATS JetStream, with three nodes each.
 
-The systems take turns on this host. `README.md` describes the workloads and the settings.
+The systems run on this host and are measured alternately. `README.md` describes the workloads and
+the settings.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ BROKERS = {
 
 
 class Cluster(NamedTuple):
-    """Running nodes, and the Python and the module for their client."""
+    """A running cluster, with the Python interpreter and module used to run its client."""
 
     nodes: list[servers.Node]
     directory: Path
@@ -57,11 +58,13 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
-    parser.add_argument("--released", type=Path, metavar="VENV", help="also the Quorate in VENV")
+    parser.add_argument(
+        "--released", type=Path, metavar="VENV", help="also measure the Quorate installed in VENV"
+    )
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--waiting", type=int, default=200_000, help="tasks for `memory`")
     parser.add_argument("--quick", action="store_true", help="only check that the program runs")
-    parser.add_argument("--json", action="store_true", help="print JSON, with all rounds")
+    parser.add_argument("--json", action="store_true", help="print JSON, including each round")
     options = parser.parse_args()
     for name in ("rounds", "waiting"):
         if (value := getattr(options, name)) < 1:
@@ -78,7 +81,7 @@ def parse_options() -> argparse.Namespace:
 
 
 def find_missing(systems: list[str]) -> Iterator[str]:
-    """What *systems* need and this host lacks, with the commands that install it."""
+    """Yield the missing dependencies of *systems*, with the commands that install them."""
     needs = [BROKERS[system] for system in systems if system in BROKERS]
     if programs := [program for program, _ in needs if not servers.find_program(program)]:
         yield f"{', '.join(programs)} (`apt-get install {' '.join(programs)}`)"
@@ -91,7 +94,8 @@ def measure(options: argparse.Namespace) -> Iterator[tuple[str, dict[str, Figure
     timed = {system: names for system in options.systems if (names := timed_for(system, options))}
     with ExitStack() as stack:
         kept = {}
-        if "rabbitmq" in timed:  # Its start takes as long as its workloads.
+        # Start RabbitMQ only once, because starting it takes as long as running its workloads.
+        if "rabbitmq" in timed:
             kept["rabbitmq"] = nullcontext(stack.enter_context(running("rabbitmq", options)))
         for _ in range(options.rounds):
             for system, names in timed.items():
@@ -110,7 +114,7 @@ def timed_for(system: str, options: argparse.Namespace) -> list[str]:
 
 @contextmanager
 def running(system: str, options: argparse.Namespace) -> Iterator[Cluster]:
-    """Run new nodes of *system* inside the context."""
+    """Start a new cluster of *system*, and stop it when the context exits."""
     python = Path(sys.executable)
     if system == "released":
         system, python = "quorate", options.released.absolute() / "bin/python"

@@ -135,9 +135,11 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--minutes",
         type=float,
-        help="duration of the load that must cause no election (default: 10)",
+        help="how long to check that load causes no election (default: 10)",
     )
-    parser.add_argument("--repeats", type=int, help="repeats of each rate and latency (default: 5)")
+    parser.add_argument(
+        "--repeats", type=int, help="how many times to measure each rate and latency (default: 5)"
+    )
     parser.add_argument("--quick", action="store_true", help="only check that the program runs")
     parser.add_argument(
         "--profile", type=Path, metavar="DIRECTORY", help="write cProfile files to this directory"

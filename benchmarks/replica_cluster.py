@@ -122,7 +122,7 @@ class ReplicaCluster:
         return time.monotonic()
 
     async def heal(self, name: str) -> float:
-        """Undo `isolate`; return the time."""
+        """Reconnect a node after `isolate`, and return the time of the reconnection."""
         for relay in self._relays_of(name):
             await relay.heal()
         return time.monotonic()

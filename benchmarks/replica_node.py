@@ -140,7 +140,7 @@ class Node:
         return await load.run(commands, proposers=proposers, count=count, per_second=per_second)
 
     async def stop_load(self) -> None:
-        """Stop all load that has no fixed number of commands."""
+        """Stop every `load` call that was started without a *count*."""
         self._stop.set()
 
     async def watch_deposition(self, *, prefix: int) -> dict[str, float]:
@@ -159,7 +159,7 @@ class Node:
         while self._replica.status().role is Role.LEADER:  # noqa: ASYNC110 - a replica has no event for it.
             await asyncio.sleep(_POLL_SECONDS)
         deposed_at = time.monotonic()
-        # If the deposed leader still answers a request in this time, the answer counts.
+        # Keep probing briefly, in case the node still answers requests after stepping down.
         await asyncio.sleep(2 * _PROBE_SECONDS)
         for probe in probes:
             probe.cancel()

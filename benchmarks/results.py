@@ -1,4 +1,4 @@
-"""How much the replica benchmark measures, and its results with their targets."""
+"""Types for the replica benchmark: workload sizes, results and targets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Effort:
-    """How much to measure. The benchmark's targets apply to the default values."""
+    """Workload sizes and repeat counts. The benchmark's targets apply to the default values."""
 
     repeats: int = 5
     appends: int = 500
@@ -21,7 +21,7 @@ class Effort:
     batches: int = 40
     million_batches: int = 1_000  # Each batch has a thousand tasks.
     kills: int = 30
-    rounds: int = 5  # How often a leader is frozen, and how often one is isolated.
+    rounds: int = 5  # Repetitions of the frozen-leader and isolated-leader measurements.
     away_seconds: float = 20.0
     idle_seconds: float = 10.0
     minutes: float = 10.0
@@ -57,7 +57,7 @@ class Result:
     details: dict[str, Any] = field(default_factory=dict)
 
     def report(self) -> dict[str, Any]:
-        """The result for JSON. Without a target, it has no `bar` and no `met`."""
+        """Return the result as a dict for JSON. Omit `bar` and `met` if there is no target."""
         shown: dict[str, Any] = {"value": round(self.value, 4)}
         if self.bar is not None:
             is_met = self.value >= self.bar if self.is_floor else self.value <= self.bar

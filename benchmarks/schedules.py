@@ -77,7 +77,7 @@ async def _ended(client: Client, count: int, moment: datetime) -> list[float]:
 
 
 def _steps(data: Path, begun: float) -> list[tuple[float, str]]:
-    """The long steps of all nodes since *begun*, with their processor time."""
+    """Return the slow event loop callbacks on all nodes since *begun*, with their CPU time."""
     steps = []
     for log in (data / "logs").glob("node*.log"):
         for line in log.read_text().splitlines():

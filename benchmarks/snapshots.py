@@ -24,7 +24,8 @@ from comparison.workloads import fill, workers
 from benchmarks.results import Result, say
 from quorate import Client
 
-# The log's limit is set so high that no snapshot is due while the tasks are submitted.
+# `--snapshot-bytes` is this value times the number of tasks. That is high enough to prevent a
+# snapshot while the tasks are being submitted.
 LOG_BYTES_A_TASK = 300
 PADDING = "x" * 500_000
 SAMPLE_SECONDS = 0.05
@@ -33,7 +34,7 @@ SNAPSHOT_SECONDS_MAX = 45
 
 
 class Sample(NamedTuple):
-    """A short part of the drain."""
+    """The throughput during one short interval while the workers drain the queue."""
 
     seconds: float
     tasks: int
@@ -56,7 +57,7 @@ def main() -> None:
 
 
 async def measure(nodes: list[Node], tasks: int) -> list[Sample]:
-    """Sample a drain before, during and after the snapshots."""
+    """Sample the workers' throughput before, during and after the snapshots."""
     queue = Queue([node.port for node in nodes])
     say(f"submitting {tasks:,} tasks")
     await fill(queue, tasks)
@@ -109,7 +110,7 @@ def summarize(samples: list[Sample]) -> Result:
     during = [each for each in samples if each.writers]
     without = [each for each in samples if not each.writers]
     if not during or not without:
-        sys.exit("The drain was too short to compare its speeds. Increase --tasks.")
+        sys.exit("The queue drained too quickly to compare throughput. Increase --tasks.")
     details = {
         "during_per_second": round(rate(during)),
         "without_per_second": round(rate(without)),

@@ -1,4 +1,4 @@
-"""Measures pysyncobj alone, as its README uses it, for comparison."""
+"""Measures unmodified pysyncobj, set up as in its README, for comparison."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One node of unmodified pysyncobj, as its README shows it, for comparison.
+"""One node of unmodified pysyncobj, set up as in its README, for comparison.
 
 The node is a `SyncObj` with a replicated method. It ticks on its own thread and never syncs its
 journal. Acknowledged commands can therefore be lost (docs/raft.md); only its speed is of interest.
@@ -17,7 +17,7 @@ from benchmarks.control import serve, settings
 
 
 class Counter(SyncObj):
-    """The example of the README, with a payload."""
+    """The example counter from pysyncobj's README, with a payload added to each command."""
 
     def __init__(self, address: str, partners: list[str], journal: str) -> None:
         super().__init__(address, partners, SyncObjConf(journalFile=journal))
@@ -58,7 +58,7 @@ class Node:
         def propose() -> None:
             start = time.perf_counter()
 
-            def answered(_result: Any, error: int) -> None:  # On pysyncobj's thread.
+            def answered(_result: Any, error: int) -> None:  # Runs on pysyncobj's thread.
                 nonlocal failures
                 with lock:
                     if error:

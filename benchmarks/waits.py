@@ -1,7 +1,7 @@
-"""A histogram of durations, for many millions of them.
+"""A histogram that can count many millions of durations.
 
-Sorting the durations of ten minutes would take seconds. This would block the node, which generates
-its own load, so its followers would elect another leader.
+Sorting all durations from a ten-minute run would take seconds. The load generator runs inside the
+node, so the sort would block the node and make its followers elect another leader.
 """
 
 from __future__ import annotations

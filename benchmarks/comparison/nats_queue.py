@@ -1,4 +1,7 @@
-"""A work queue of NATS JetStream, in files, with three replicas. As a program: its worker."""
+"""Client for a NATS JetStream work queue, with file storage and three replicas.
+
+Running this file as a script starts a worker.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,7 @@ class Queue:
         await self._streams.purge_stream(NAME)
 
     def worker_command(self, number: int, workload: str) -> list[object]:
-        # A fetch of many messages waits for more of them, which would delay a single task.
+        # A large fetch waits for its batch to fill, which would delay a single task.
         fetch = 1 if workload == "start" else FETCH
         return [sys.executable, "-m", __name__, self._ports[number], fetch]
 

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class Processes(ExitStack):
-    """Processes that work in one directory. Leaving the context stops them."""
+    """A group of processes that share a working directory. Leaving the context stops them."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
@@ -78,7 +78,10 @@ class Processes(ExitStack):
 
 @contextmanager
 def in_new_directory() -> Iterator[Processes]:
-    """Processes in a temporary directory on this repository's disk: /tmp may be in memory."""
+    """Yield a `Processes` group that runs in a new temporary directory.
+
+    The directory is on the same disk as the repository, because /tmp may be a RAM disk.
+    """
     DATA.mkdir(exist_ok=True)
     with (
         TemporaryDirectory(prefix="benchmark-", dir=DATA) as directory,
@@ -106,7 +109,7 @@ def cpu_seconds(pid: int) -> float:
 def resident_bytes(pid: int) -> int:
     """The resident memory of the largest process among *pid* and its descendants.
 
-    A sum would count the memory twice that a forked process shares with its parent.
+    Adding them up would double-count the memory that a forked process shares with its parent.
     """
     return max(int(status[21]) for status in _statuses(pid)) * os.sysconf("SC_PAGE_SIZE")
 

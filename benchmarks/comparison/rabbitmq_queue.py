@@ -1,4 +1,7 @@
-"""A quorum queue of RabbitMQ, with persistent messages and confirms. As a program: its worker."""
+"""Client for a RabbitMQ quorum queue, with persistent messages and publisher confirms.
+
+Running this file as a script starts a worker.
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from statistics import median
 from typing import Any, NamedTuple
 
-Rounds = dict[str, dict[str, list[dict[str, float]]]]  # By system, then by workload.
+# The results of each round, keyed by system and then by workload.
+Rounds = dict[str, dict[str, list[dict[str, float]]]]
 Medians = dict[str, dict[str, dict[str, float]]]
 
 SYSTEMS = {
@@ -23,15 +24,18 @@ COLUMNS = {
     ("drain", "value"): ("drain /s", ",.0f"),
     ("drain_default", "value"): ("drain with default slots /s", ",.0f"),
     ("start", "value"): ("start p50 ms", ".1f"),
-    ("callers", "cpu_ms"): ("CPU ms a task, 64 callers", ".2f"),
-    ("drain", "cpu_ms"): ("CPU ms a task, drain", ".2f"),
-    ("memory", "value"): ("bytes a waiting task", ",.0f"),
+    ("callers", "cpu_ms"): ("CPU ms per task, 64 callers", ".2f"),
+    ("drain", "cpu_ms"): ("CPU ms per task, drain", ".2f"),
+    ("memory", "value"): ("bytes per waiting task", ",.0f"),
 }
 PROCESSES = ("client", "node1", "node2", "node3", "workers")
 
 
 class Target(NamedTuple):
-    """A limit for a figure of Quorate, divided by the figure of *other* if there is one."""
+    """A target for one of Quorate's results.
+
+    If *other* is set, the target applies to the ratio of Quorate's result to that system's result.
+    """
 
     workload: str
     other: str | None
@@ -57,7 +61,7 @@ TARGETS = (
 
 
 def summarize(rounds: Rounds) -> dict[str, Any]:
-    """The medians, the targets whose figures were measured, and the rounds themselves."""
+    """Return the medians, the targets that could be checked, and the results of each round."""
     medians = {
         system: {
             workload: {figure: median(run[figure] for run in runs) for figure in runs[0]}
@@ -91,7 +95,7 @@ def markdown(summary: dict[str, Any]) -> str:
     tables = (
         (["", *(title for title, _ in COLUMNS.values())], results),
         (["Quorate", "measured", "target", "met"], targets),
-        (["CPU ms a task", "total", *PROCESSES], times),
+        (["CPU ms per task", "total", *PROCESSES], times),
     )
     return "\n\n".join(_table(titles, rows) for titles, rows in tables if rows)
 
@@ -102,7 +106,8 @@ def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
         try:
             value = medians["quorate"][workload][figure]
             if other is not None:
-                # The brokers have no slots, so they have only one drain.
+                # The brokers have no slot setting, so Quorate's `drain_default` is compared with
+                # their `drain`.
                 value /= medians[other][workload.removesuffix("_default")][figure]
                 name += f", ratio to {SYSTEMS[other]}"
         except KeyError:

@@ -23,7 +23,8 @@ from quorate.node.local.ports import Place, reserve_places
 
 NODES = 3
 FIRST_PORT = 17_000
-# Debian's command in PATH switches to the user and the directories of the installed service.
+# Bypass Debian's wrapper script in PATH, which would run RabbitMQ with the system service's user
+# account and directories.
 RABBITMQ_DIRECTORY = "/usr/lib/rabbitmq/bin"
 # By default, idle Erlang threads spin. This takes processor time from other nodes on the host.
 ERLANG_FLAGS = "+sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}"
@@ -47,7 +48,7 @@ def start_quorate(
     program: Sequence[object],
     environment: Mapping[str, object] | None = None,
 ) -> list[Node]:
-    """Start nodes with *program*, which acts as the command `quorate`. The leader comes first."""
+    """Start the nodes and return them, leader first. *program* is the `quorate` command to run."""
     places = _reserve(processes, NODES)
     members = ",".join(f"{name}={place.raft}" for name, place in places.items())
     nodes = {}
@@ -136,7 +137,7 @@ def _configure_rabbitmq(processes: Processes, names: list[str]) -> dict[str, obj
 
 
 def _check_rabbitmq(processes: Processes, names: list[str]) -> None:
-    """Wait until the first node lists all members. Without them, it would not replicate."""
+    """Wait until the first node knows all members, so that its queue will be replicated."""
     members = processes.directory / f"{names[0]}@localhost" / "nodes_running_at_shutdown"
     processes.wait_for(
         "the nodes of RabbitMQ to form one cluster",

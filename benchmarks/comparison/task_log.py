@@ -15,7 +15,7 @@ _RECORD = struct.Struct("<qd")
 
 
 def message(number: int) -> bytes:
-    """A task as the message of a broker."""
+    """Encode task *number* as a message for RabbitMQ or NATS."""
     return json.dumps([number, DATA]).encode()
 
 

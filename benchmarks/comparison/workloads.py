@@ -1,7 +1,8 @@
-"""The workloads, which are the same for every system. As a program: the client that runs them.
+"""The workloads that all systems are compared on, and the client program that runs them.
 
-The program takes the arguments of `run` as JSON, and prints the results as JSON. It may run with
-another version of Quorate. So only the folder `benchmarks` is on its path, not the repository.
+The program takes the arguments of `run` as JSON, and prints the results as JSON. Its import path
+includes `benchmarks` but not the repository root, so that it can also run with another installed
+version of Quorate.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class Queue(Protocol):
 
 
 class Meter:
-    """Measures the time and the processor time since its creation."""
+    """Measures the elapsed time and the processor time since the meter was created."""
 
     def __init__(self, nodes: list[int], workers: list[int]) -> None:
         self._nodes = nodes
@@ -75,7 +76,7 @@ class Meter:
         self.started = time.monotonic()
 
     def read(self, tasks: int) -> Figures:
-        """Tasks a second, and milliseconds of processor time for each task."""
+        """Return the tasks per second, and the processor time per task in milliseconds."""
         rate = tasks / (time.monotonic() - self.started)
         parts = {
             f"cpu_ms_{name}": (seconds - self._before[name]) * 1e3 / tasks
@@ -97,8 +98,8 @@ class Workloads:
 
     queue: Queue
     nodes: list[int]  # Process ids.
-    waiting: int  # How many tasks `memory` submits.
-    scale: float  # The factor for the durations and numbers of tasks of the other workloads.
+    waiting: int  # How many tasks the `memory` workload submits.
+    scale: float  # Multiplies the duration and task count of every workload except `memory`.
 
     async def single(self) -> Figures:
         return await self._submit(self.queue.submit_alone)

@@ -39,14 +39,14 @@ class Clients:
         self._readers = [asyncio.create_task(self._read(n)) for n in range(slow_readers)]
 
     async def report(self) -> dict[str, Any]:
-        """The answers by status, and the longest time without an accepted submission."""
+        """Return response counts by status, and the longest gap between accepted submissions."""
         answers, self._answers = self._answers, Counter()
         silence = max(self._longest_silence, time.monotonic() - self._acknowledged_at)
         self._longest_silence = 0.0
         return {"answers": dict(answers), "silence_seconds": silence}
 
     async def stop(self) -> dict[str, Any]:
-        """Let every client finish its request, and report."""
+        """Wait for each client to finish its current request, then return the final report."""
         self._is_over = True
         for reader in self._readers:
             reader.cancel()
@@ -69,7 +69,7 @@ class Clients:
             except (OSError, EOFError, TimeoutError) as error:
                 self._count(type(error).__name__)
                 await asyncio.sleep(PAUSE_SECONDS)
-                number += 1  # Another node may answer.
+                number += 1  # Try the next node.
 
     async def _read(self, number: int) -> None:
         """Repeatedly request a large response, and read it slowly."""

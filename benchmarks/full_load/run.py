@@ -4,9 +4,9 @@
     python -m benchmarks.full_load.run --minutes 5 --clients 500
 
 Two thousand clients submit tasks without a pause. Other clients read responses much too slowly.
-Ended tasks fill the memory for tasks. After a third of the time, the disk of one node is full for a
-while. This part needs root, because the node gets its own file system. The program prints JSON to
-stdout. Its exit status is 0 if all targets are met, otherwise 1.
+Finished tasks accumulate until they reach the memory limit. After a third of the time, the disk of
+one node is full for a while. This part needs root, because the node gets its own file system. The
+program prints JSON to stdout. Its exit status is 0 if all targets are met, otherwise 1.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ SLOW_READERS = 100
 SAMPLE_SECONDS = 10.0
 AWAY_SECONDS = 60.0  # How long the disk stays full.
 DRAIN_SECONDS = 600.0
-SHOWN = 20  # About how many samples the output has.
+SHOWN = 20  # The approximate number of samples to print.
 
 GROWTH_MAX = 1.1
 SILENCE_MAX = 5.0
 
 
 class Sample(NamedTuple):
-    """The measurements at one time."""
+    """The values measured at one point in time."""
 
     minute: float
     resident_mib: dict[str, int]  # The memory of each node's process.
@@ -67,7 +67,7 @@ class Run:
         self._began = time.monotonic()
 
     async def watch(self, seconds: float) -> None:
-        """Take samples for this time."""
+        """Take samples at regular intervals until *seconds* have passed."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             await asyncio.sleep(min(SAMPLE_SECONDS, max(0.0, until - time.monotonic())))
@@ -104,7 +104,7 @@ class Run:
 
 
 async def measure(minutes: float, clients: int) -> Results:
-    """Run for this time, let the workers finish, and compare the counts."""
+    """Apply load for *minutes*, wait for the workers to finish, and check for lost tasks."""
     async with scratch_directory() as data:
         with _small_disk(data / "node3") as has_disk:
             return await _measure(data, minutes * 60, clients, has_disk=has_disk)
@@ -160,7 +160,7 @@ def _results(run: Run, *, submitted: int, completed: int, has_disk: bool) -> Res
 
 @contextmanager
 def _small_disk(directory: Path) -> Iterator[bool]:
-    """Give a node a file system of its own. Returns whether this was possible."""
+    """Mount a small file system on a node's *directory*, and yield whether that succeeded."""
     directory.mkdir()
     options = f"size={DISK_BYTES},mode=700"
     mount = ("/usr/bin/mount", "-t", "tmpfs", "-o", options, "tmpfs", directory)
@@ -173,7 +173,7 @@ def _small_disk(directory: Path) -> Iterator[bool]:
 
 
 async def _fill_disk(run: Run, disk: Path) -> None:
-    """Fill the disk of a node until the node stops; then make room, and start it again."""
+    """Fill the disk of a node until the node stops; then free the space and restart the node."""
     node = run.cluster.children[disk.name]
     filler = disk / "filler"
     say(f"  filling the disk of {disk.name}")

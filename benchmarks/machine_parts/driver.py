@@ -33,7 +33,7 @@ from quorate.node.runtime import Tidier
 ENTRY_COMMANDS = 100
 ENTRY_MS = 10  # Time between two entries, on the cluster's clock and the wall clock.
 PAYLOAD_BYTES = 100
-LEASE_MS = 10**12  # The worker is never lost, although it sends no heartbeats.
+LEASE_MS = 10**12  # Long enough that the worker needs no heartbeats to keep its leases.
 RESULT = b"{}"
 KEYS = 100_000  # How many keys and tenants the tasks of a `FlowDriver` have.
 TENANTS = 10_000
@@ -87,7 +87,7 @@ class Driver:
         return applied
 
     def tidy_at_times(self) -> None:
-        """Collect garbage as often as a node would in the same processor time."""
+        """Collect garbage at the same interval as a real node, but measured in processor time."""
         if self._untidied_ns >= self._tidier.seconds * 1e9:
             self.timed("tidy", self._tidier.look)
             self._untidied_ns = 0
@@ -109,7 +109,7 @@ class Driver:
             self.do(*[Submit((task,)) for task in batch])
 
     def employ(self) -> None:
-        """Register a worker with the maximum number of slots. A free slot gets the next task."""
+        """Register a worker with `SLOTS_MAX` slots, which gets a task whenever a slot is free."""
         self.do(Register(WORKER, WORKER, ("default",), (), (), SLOTS_MAX, "node1"))
         self.do(Offer(WORKER, 1, SLOTS_MAX, is_standing=True))
 
@@ -138,7 +138,7 @@ class FlowDriver(Driver):
             commands = []
             for task in batch:
                 self._submitted += 1
-                # With these prime factors, consecutive tasks differ in key and tenant.
+                # Multiplying by these primes gives consecutive tasks different keys and tenants.
                 key, tenant = self._submitted * 7 % KEYS, self._submitted * 13 % TENANTS
                 kind = task.kind._replace(tenant=f"tenant{tenant}", limits=(("api", 1),))
                 extras = NO_EXTRAS._replace(key=f"key{key}")

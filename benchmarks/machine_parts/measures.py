@@ -83,7 +83,7 @@ class Saved(NamedTuple):
 
 
 def measure_million(tasks: int) -> Results:
-    """Time every call of the operations that can change many tasks at once, with *tasks* tasks."""
+    """Run the bulk operations on *tasks* tasks, and time every call to the state machine."""
     driver = Driver()
     before = _resident_bytes()
     _begin(driver, "submit")
@@ -129,7 +129,7 @@ def measure_million(tasks: int) -> Results:
 
 
 def measure_flow_control(tasks: int) -> Results:
-    """Compare the time for a submission, a lease and a completion, with *tasks* waiting."""
+    """Compare the time per task with and without flow control, with *tasks* tasks queued."""
     drivers = {"plain": Driver(), "flow control": FlowDriver()}
     for name, driver in drivers.items():
         say(f"submit {tasks:,} tasks: {name}")
@@ -180,7 +180,7 @@ def _save(driver: Driver, file: Path) -> Saved:
         _write(driver.machine, file)
         os._exit(0)
     while (ended := os.wait4(child, os.WNOHANG))[0] == 0:
-        driver.submit(ENTRY_COMMANDS)  # Changed memory pages are copied, as in a busy node.
+        driver.submit(ENTRY_COMMANDS)  # Triggers copy-on-write, as in a busy node.
     _, status, usage = ended
     assert status == 0, f"the child ended with status {status}"
     return Saved(usage.ru_utime + usage.ru_stime, time.monotonic() - start, file.stat().st_size)
@@ -196,7 +196,7 @@ def _write(machine: StateMachine, file: Path) -> None:
 
 
 def _load(driver: Driver, file: Path) -> float:
-    """Load a snapshot and continue with it; return the seconds, without the time to read files."""
+    """Load a snapshot into *driver*. Return the seconds taken, excluding file reads."""
     loader = codec.StateMachineLoader()
     seconds_before = driver.taken_ns["load"]
     with file.open("rb") as source:

@@ -29,7 +29,7 @@ SLEEP_SECONDS = 0.1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskEffort:
-    """How much to measure. The benchmark's targets apply to the default values."""
+    """Workload sizes and repeat counts. The benchmark's targets apply to the default values."""
 
     repeats: int = 3
     appends: int = 500
@@ -232,7 +232,7 @@ def _speeds(
 
 
 def _disk(effort: TaskEffort, built: TaskCluster) -> float:
-    """The disk's own latency at this time, with an idle cluster."""
+    """Measure the disk's current sync latency while the cluster is idle."""
     return round(fdatasync_p50_ms(built.cluster.settings.data, effort.appends), 4)
 
 
