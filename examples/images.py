@@ -19,7 +19,7 @@ from quorate import Client, Context, GiveUp, TaskFailed, task
 def thumbnail(context: Context, pixels: bytes, width_px: int, every: int = 4) -> bytes:
     """Shrink a grey image by the factor *every* in both directions, and compress it."""
     if not pixels or len(pixels) % width_px:
-        # `GiveUp`, because another attempt would fail too.
+        # `GiveUp` prevents retries, which would fail in the same way.
         raise GiveUp(f"{len(pixels)} pixels cannot be divided into rows of {width_px}")
     rows = [pixels[start : start + width_px] for start in range(0, len(pixels), width_px)]
     small = []

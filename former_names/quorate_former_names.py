@@ -1,8 +1,8 @@
 """Lets programs import packages of Quorate 0.1.0, such as `gateway`, by their old names.
 
-Wheels install the files of this folder beside the package `quorate`. Python imports this module at
-every start, because `quorate_former_names.pth` says so. Therefore it imports nothing but `sys`;
-`quorate/former_names.py` does the work.
+Wheels install the files of this folder beside the package `quorate`. `quorate_former_names.pth`
+makes Python import this module at every startup. To keep startup fast, this module imports only
+`sys` and leaves the work to `quorate/former_names.py`.
 
 PYTEST_DONT_REWRITE: without this word pytest warns that it cannot rewrite the module's assertions.
 """

@@ -21,7 +21,7 @@ from pathlib import Path
 from types import ModuleType
 
 PACKAGES = frozenset({"cluster", "gateway", "node", "chaos"})
-# Moved modules that programs may import: the old name, and the module that has the code now.
+# Maps the old name of each moved module that programs may import to its current name.
 MOVED = {
     "chaos.history": "chaos.lab.history",
     "chaos.lab": "chaos.lab.lab",
@@ -42,7 +42,7 @@ MOVED = {
     "node.waiting": "node.local.cluster",
     "node.worker": "node.worker.worker",
 }
-_MARK = "_IS_FORMER_NAME"  # A package has this attribute only under its old name.
+_MARK = "_IS_FORMER_NAME"  # This attribute marks a package that was imported by its old name.
 
 
 def package_spec(name: str) -> ModuleSpec | None:
@@ -54,7 +54,7 @@ def package_spec(name: str) -> ModuleSpec | None:
 
 
 def path_of(name: str, path: list[str]) -> list[str]:
-    """Return the search path of an old package name: the program's own folders, not Quorate's."""
+    """Return `__path__` for an old package name, with Quorate's own folders left out."""
     if not any(isinstance(finder, _FormerModules) for finder in sys.meta_path):
         sys.meta_path.insert(0, _FormerModules())
     return [place for place in pkgutil.extend_path(path, name) if not _is_ours(Path(place))]
@@ -75,7 +75,7 @@ class _FormerModules(MetaPathFinder, Loader):
         parent = sys.modules.get(fullname.rpartition(".")[0])
         is_ours = parent is not None and parent.__name__.startswith("quorate.")
         if not is_ours and PathFinder.find_spec(fullname, path) is not None:
-            return None  # The module is the program's own.
+            return None  # The module belongs to the user's program, not to Quorate.
         try:
             ours = importlib.util.find_spec(_today(fullname))
         except ModuleNotFoundError:
@@ -103,7 +103,7 @@ def _today(former: str) -> str:
 
 
 def _is_ours(folder: Path) -> bool:
-    """Whether *folder* is a package of Quorate, which can be both installed and in a clone."""
+    """Whether *folder* is one of Quorate's packages, either installed or in a clone."""
     package = folder / "__init__.py"
     return package.is_file() and _MARK.encode() in package.read_bytes()
 

@@ -32,7 +32,7 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.schema.request_bodies import SECONDS_MAX
 
 DEFAULT_URL = "http://127.0.0.1:5000"
-PATIENCE_SECONDS = 10.0  # Servers such as gunicorn end a request after 30 seconds.
+PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
 
 
 class QuorateBackend(BaseTaskBackend):

@@ -1,4 +1,4 @@
-"""Finds the tasks of a Django project, and makes the handlers with which a worker runs them."""
+"""Finds the tasks of a Django project, and wraps each in a handler that a worker can run."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from quorate.node.worker.tasks import Handler
 
 
 def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
-    """Return a handler for each task of the project, to run tasks that *backend* has submitted.
+    """Return a Quorate handler for each Django task in the project, for use with *backend*.
 
     This function imports the URLconf and the module `tasks` of each installed app. Then it looks
     for tasks in all imported modules.
@@ -66,7 +66,8 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         try:
             return await _run_async(task, backend, context)
         except Exception as error:
-            error.__traceback__ = _frames_of_task(error)  # Threads have added frames to it.
+            # Remove the frames that were added while the exception passed between threads.
+            error.__traceback__ = _frames_of_task(error)
             raise
 
     function = run_async if iscoroutinefunction(task.func) else run
@@ -94,7 +95,7 @@ def _run(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any
             _fail(result, error)
             raise
     finally:
-        connections.close_all()  # They belong to this thread, which ends now.
+        connections.close_all()  # Database connections are per thread, and this thread is ending.
 
 
 async def _run_async(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any:
@@ -115,7 +116,7 @@ def _begin(task: Task[..., Any], backend: QuorateBackend, context: Context) -> T
     """Read the data for a `TaskResult`: times, workers, and the errors of earlier attempts."""
     try:
         result = backend.read(context.task_id, task)
-    except QuorateError as error:  # This does not count as an attempt.
+    except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
         raise NotStarted(str(error)) from None
     task_started.send_robust(type(backend), task_result=result)
     return result

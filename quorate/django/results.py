@@ -1,4 +1,4 @@
-"""Converts a task as the cluster describes it to Django's `TaskResult`."""
+"""Converts a task returned by the cluster's API to Django's `TaskResult`."""
 
 from __future__ import annotations
 
@@ -27,19 +27,22 @@ _ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired
 
 
 class Runs(NamedTuple):
-    """The workers of a task's attempts, and when the first one began."""
+    """The worker that ran each attempt of a task, and the start time of the first attempt."""
 
     worker_ids: list[str]
     started_at: datetime | None
 
 
 def count_runs(stored: Stored) -> int:
-    """How many attempts were begun. The cluster counts only the failed ones."""
+    """Count all started attempts. The cluster's `attempts` field counts only failed attempts."""
     return int(stored["attempts"]) + (stored["status"] in {"processing", "completed"})
 
 
 def only_run(stored: Stored) -> Runs | None:
-    """Return the runs of a task with at most one attempt, or None if `runs_from` is needed."""
+    """Build `Runs` from the stored task alone, which works for at most one attempt.
+
+    Return None if the task's events are needed. The caller must then use `runs_from`.
+    """
     count = count_runs(stored)
     worker_id = stored["worker_id"]
     if count > 1 or (count == 1 and worker_id is None):
@@ -48,7 +51,10 @@ def only_run(stored: Stored) -> Runs | None:
 
 
 def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
-    """Return the runs of a task from its events. If an event is gone, its worker's id is empty."""
+    """Build `Runs` from a task's events.
+
+    If the `leased` event of an attempt is no longer stored, that attempt gets an empty worker id.
+    """
     leased = {event["attempt"]: event for event in events if event["kind"] == "leased"}
     count = count_runs(stored)
     worker_ids = [leased[n]["worker_id"] if n in leased else "" for n in range(1, count + 1)]
@@ -60,7 +66,7 @@ def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
 
 
 def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[..., Any]:
-    """Return *task* with the options of the stored task."""
+    """Return a copy of *task* with the options that *stored* was submitted with."""
     return task.using(
         priority=int(stored["meta"].get(PRIORITY_ENTRY, 0)),
         queue_name=stored["queue"],
@@ -92,13 +98,13 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
 
 
 def change(result: TaskResult[Any], **values: Any) -> None:
-    """Set attributes of a result. It is frozen, and only its backend may change it."""
+    """Set attributes of a frozen `TaskResult`. Only the backend may do this."""
     for name, value in values.items():
         object.__setattr__(result, name, value)
 
 
 def as_date(written: str | None) -> datetime | None:
-    """Parse a time from the cluster. Without `USE_TZ`, it has no time zone, as Django expects."""
+    """Parse a timestamp from the cluster. Return a naive datetime if `USE_TZ` is off."""
     if written is None:
         return None
     moment = datetime.fromisoformat(written)
@@ -121,7 +127,7 @@ def _errors(stored: Stored) -> list[TaskError]:
 
 
 def _path(exception_type: str | None) -> str:
-    """The import path of an exception's class. The cluster leaves out `builtins`."""
-    if exception_type is None:  # The worker did not report it.
+    """Return an exception's import path, restoring the `builtins.` prefix if it was omitted."""
+    if exception_type is None:  # The worker reported no exception type.
         return "quorate.TaskFailed"
     return exception_type if "." in exception_type else f"builtins.{exception_type}"

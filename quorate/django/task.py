@@ -23,9 +23,9 @@ from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.schema.timestamps import Duration
 from quorate.gateway.schema.worker_bodies import OPTIONS_OF_TYPE
 
-# The options of a task type. Django has its own names for the queue and the priority.
+# Quorate's task options, except `queue` and `priority`, for which Django has its own fields.
 OPTIONS = TaskOptions.__annotations__.keys() - {"queue", "priority"}
-PRIORITY_ENTRY = "django_priority"  # The entry of `meta` that has Django's exact priority.
+PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Django priority.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,8 +51,9 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
 
 
 def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptions:
-    """Return the options of *task* under Quorate's names. *defaults* come from the backend."""
-    own = {name: getattr(task, name, None) for name in OPTIONS}  # Other backends' tasks lack them.
+    """Convert the options of *task* to Quorate options. *defaults* come from the backend."""
+    # A task that was defined for another backend does not have these attributes.
+    own = {name: getattr(task, name, None) for name in OPTIONS}
     options = {
         **{name: value for name, value in defaults.items() if name in OPTIONS},
         **{name: value for name, value in own.items() if value is not None},
@@ -82,7 +83,7 @@ def submission_of(
         is_aware = timezone.is_aware(task.run_after)
         options["run_at"] = task.run_after if is_aware else timezone.make_aware(task.run_after)
     submission = Submission(task.module_path, data, **options)
-    submission.argument = ALL_ARGUMENTS  # `enqueue` has checked them.
+    submission.argument = ALL_ARGUMENTS  # `enqueue` has already validated the arguments.
     return submission
 
 

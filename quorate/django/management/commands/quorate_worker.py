@@ -27,7 +27,7 @@ QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the b
 
 
 class Command(BaseCommand):
-    """Runs a worker until a signal."""
+    """Runs a worker until it receives SIGTERM or Ctrl-C."""
 
     help = "Run a worker, which executes the project's tasks, until SIGTERM or Ctrl-C."
 
@@ -57,7 +57,7 @@ class Command(BaseCommand):
         options["url"] = chosen.urls
         options["queues"] = options["queues"] or ",".join(sorted(chosen.queues)) or None
         settings = settings_of(**options)
-        if not logging.root.handlers:  # The project's `LOGGING` configures no logs.
+        if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
             configure_logging(settings.name, level=log_level)
         try:
             status = serve(project_handlers(chosen), settings)
@@ -89,7 +89,7 @@ def _options() -> list[click.Option]:
 
 
 def _read(given: dict[str, Any]) -> dict[str, Any]:
-    """Read the options as `quorate worker` does: check them, and use environment variables."""
+    """Parse and validate the options as `quorate worker` does, including environment variables."""
     arguments = [
         f"{option.opts[0]}={given[option.name]}"
         for option in _options()
