@@ -32,7 +32,7 @@ class Recognizer(Electorate):
         super().__init__(settings)
         self._first_term = self.term  # All votes in later terms were cast by this process.
 
-    # These properties compare this node's log with others.
+    # These properties compare this node's log with its earlier log and with the peers' logs.
 
     @property
     def end(self) -> Position:
@@ -41,7 +41,7 @@ class Recognizer(Electorate):
 
     @property
     def is_behind_itself(self) -> bool:
-        """Whether the disk held a newer log in the past than it does now."""
+        """Whether this disk has lost log entries that the node has not recovered yet."""
         return self.end < self.memory.owed
 
     @property
@@ -74,7 +74,7 @@ class Recognizer(Electorate):
             self._note(self.leader, certain)
         durable = self._held(self.log.durable_index, self.term) or Held()
         if NOWHERE < self.memory.owed <= durable.position:
-            logger.info("this node has caught up with the log that its disk once held")
+            logger.info("this node has recovered the log entries that its disk had lost")
             self.memory.owe(NOWHERE)
 
     def note_term(self, peer: str, term: int) -> None:
@@ -122,7 +122,7 @@ class Recognizer(Electorate):
         self._give_up_lost_entries()
 
     def _compare(self, teller: str, record: DiskRecord) -> None:
-        """Compare this disk with *record*, which *teller* has kept about it."""
+        """Check this disk against *record*, the record of it that the peer *teller* sent."""
         is_continued = self.memory.is_continued(record)
         is_whole = self.term >= record.term and (self.term, *self.end) >= record.held
         if is_continued and is_whole:

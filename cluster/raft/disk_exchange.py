@@ -6,8 +6,8 @@ from an older copy. `disk_copies.py` decides that, not this module.
 
 The wait is limited, because a member may be gone. All nodes may start at once, for example after a
 power failure. If some of their disks are older copies, the slowest node may be the only one that
-still has the newest tasks. So when all nodes start at once, the limit is longer. The time starts
-only when a majority has reported, because fewer nodes cannot decide anything.
+still has the newest tasks. So when all nodes start at once, the limit is longer. The timeout starts
+only once a majority has reported, because a minority could not make progress anyway.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class DiskExchange:
         self.is_waiting = True
 
     def start(self, *, is_new: bool) -> None:
-        """Wait for reports. A node with a new disk does not wait, because it has lost nothing."""
+        """Wait for the peers' reports, unless this disk is new and so cannot have lost data."""
         engine = self._engine
         if not is_new:
             members = (member.id for member in engine.configuration.members)
@@ -80,7 +80,7 @@ class DiskExchange:
             await asyncio.wait([self._writing])
 
     def hold(self, connection: PeerConnection, channel: Channel, content: Any) -> None:
-        """Keep a frame that arrived while this node waits."""
+        """Buffer a frame that arrived while this node is waiting for the peers' reports."""
         self._early.append((connection, channel, content))
 
     def peer_connected(self, connection: PeerConnection) -> None:
@@ -107,8 +107,10 @@ class DiskExchange:
                 starts = self._engine.memory.start
                 self._engine.told(connection.peer, (term, index), *told)
                 if self._engine.memory.start != starts:
-                    self._tell_all()  # This start has a new number: see `Memory.follow`.
-                self._write()  # This node must not forget the newest start of the peer.
+                    # `Memory.follow` renumbered this node's startup, so send the updated records.
+                    self._tell_all()
+                # Save now, so that the record of the peer's latest startup is not lost.
+                self._write()
                 self._heard(connection.peer, is_starting=is_starting)
             case ["refused", str(reason)]:
                 self._fail(StorageMismatch(reason))
@@ -143,7 +145,7 @@ class DiskExchange:
             self._start_when_ready()
 
     def _start_when_ready(self) -> None:
-        """Let the node take part if all members have reported and the records are durable."""
+        """Start running Raft once all members have reported and the records are durable."""
         if not self.is_waiting or self._awaited:
             return
         self._write()

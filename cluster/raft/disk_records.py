@@ -2,9 +2,9 @@
 
 Operators restore volumes and snapshots of virtual machines. A restored disk has the right
 incarnation (`identity.py`), but lacks votes and entries that other members rely on. So each node
-keeps a record of every disk that it had contact with: the newest start of the node with this disk,
-and the last log entry that the disk is known to hold. The node sends these records on each new
-connection (`disk_exchange.py`), and the receiver compares its own disk with them
+keeps a record of every disk that it has had contact with. A record contains the latest startup of
+the disk's node, and the last log entry that the disk is known to hold. The node sends these records
+on each new connection (`disk_exchange.py`), and the receiver compares its own disk with them
 (`disk_copies.py`). A disk that was not restored is never behind these records.
 
 The records are in a small file, which is written every few seconds and at each start. If the
@@ -28,7 +28,7 @@ logger = logging.getLogger(__name__)
 
 FILE = "disks"
 _VERSION = 1
-_TOKENS_MAX = 32  # How many of its own starts a disk remembers. Older starts cannot be checked.
+_TOKENS_MAX = 32  # How many of its own startups a node records. Older startups cannot be checked.
 _RECORDS_MAX = 64  # How many disks a node remembers, including those of former members.
 _NUMBER_MAX = 2**62
 
@@ -38,7 +38,7 @@ NOWHERE: Position = (0, 0)
 
 
 class Held(NamedTuple):
-    """A fact about a log: in *term*, the entry at *log_index* had the term *log_term*.
+    """An observation of a log: during *term*, it held entry *log_index* of term *log_term*.
 
     Within a term a log only grows, and terms only rise. So on an intact disk the triple (*term*,
     *log_term*, *log_index*) never decreases.
@@ -90,7 +90,7 @@ class Memory:
         self._records: dict[str, DiskRecord] = {}
 
     def begin(self, token: str) -> None:
-        """Count a new start of this disk."""
+        """Record that the node has started again. *token* identifies this startup."""
         self._continue(self.start, token)
 
     def _continue(self, start: int, token: str) -> None:
@@ -99,14 +99,14 @@ class Memory:
         self.is_changed = True
 
     def is_continued(self, record: DiskRecord) -> bool:
-        """Whether this disk knows the start in *record*."""
+        """Whether the node startup in *record* is part of this disk's own startup history."""
         age = self.start - record.start
         if record.start == 0 or age >= len(self.tokens):
-            return True  # The record names no start, or one whose token is no longer kept.
+            return True  # The record contains no startup, or the startup is too old to check.
         return age >= 0 and self.tokens[-1 - age] == record.token
 
     def follow(self, record: DiskRecord) -> None:
-        """Renumber the current start, so that it comes after the forgotten start in *record*."""
+        """Renumber this startup to follow the one in *record*, which this disk had lost."""
         token = self.tokens[-1]
         self.tokens = [record.token]
         self._continue(record.start, token)
@@ -124,7 +124,7 @@ class Memory:
             self.is_changed = True
 
     def merge(self, record: DiskRecord) -> None:
-        """Add *record*, or update the one that exists with newer facts."""
+        """Add *record*, or merge it into the existing record of the same disk."""
         known = self._records.get(record.incarnation)
         merged = record if known is None else known.merged(record)
         if merged != known:
@@ -134,7 +134,7 @@ class Memory:
             del self._records[next(iter(self._records))]
 
     def records(self) -> list[DiskRecord]:
-        """Return all records, including this disk's own start."""
+        """Return all records, including one for this node's current startup."""
         own = DiskRecord(self.node_id, self.incarnation, self.start, self.tokens[-1])
         return [own, *self._records.values()]
 
@@ -168,7 +168,7 @@ class Memory:
 
 
 def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
-    """Load the records in the data directory of *owner*, and durably count this start.
+    """Load the disk records from the data directory, and durably record this node startup.
 
     *owner* is the node's id and the incarnation of its disk; *start* is the token of this start.
 

@@ -48,7 +48,7 @@ class DriverHooks(Protocol):
         """Apply one committed entry. *command* is None for an internal entry of the engine."""
 
     def engine_moved(self) -> None:
-        """Called after each turn: leader, connections or the applied index may have changed."""
+        """Called after each tick. The leader, connections or applied index may have changed."""
 
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
@@ -68,7 +68,7 @@ class DriverHooks(Protocol):
 
 
 class Seen(NamedTuple):
-    """When a peer was last heard, by the loop's clock, and the address of its gateway."""
+    """The event-loop time of a peer's last message, and the address of the peer's gateway."""
 
     heard_at: float
     http: str
@@ -101,10 +101,10 @@ class Driver:
         self._hooks = hooks
         self._timing = timing
         self._outbox: Outbox = []
-        self._outbox_bytes: dict[PeerConnection, int] = {}  # The size of the outbox's log entries.
+        self._outbox_bytes: dict[PeerConnection, int] = {}  # Bytes of log entries in the outbox.
         self._is_writing = False
         self._written_at = 0.0
-        self._scheduled: asyncio.Handle | None = None  # The turn that `wake` has scheduled.
+        self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
         self._writer: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -142,7 +142,7 @@ class Driver:
         )
 
     async def start(self) -> None:
-        """Bind, connect, and start ticking after the members have reported on this disk.
+        """Bind and connect. Ticking starts once the members have sent their disk records.
 
         Raises:
             OSError: the address cannot be bound.
@@ -175,7 +175,7 @@ class Driver:
         return None if leader is None else self.mesh.connections.get(leader)
 
     def seen(self, peer: str) -> Seen | None:
-        """When *peer* was last heard, and its gateway's address; None if it never connected."""
+        """Return *peer*'s last contact time and gateway address; None if it never connected."""
         connection = self.mesh.connections.get(peer)
         return self._last_seen.get(peer) if connection is None else _seen(connection)
 
@@ -191,7 +191,7 @@ class Driver:
 
     def peer_connected(self, connection: PeerConnection) -> None:
         assert connection.greeting is not None
-        self._disks.peer_connected(connection)  # The report on disks must be the first message.
+        self._disks.peer_connected(connection)  # The disk records must be the first message.
         self.engine.peer_connected(connection.peer, connection.greeting.incarnation)
         self.wake()
 
@@ -267,10 +267,10 @@ class Driver:
         self.engine.forget(peer)
         self.configured(self.engine.configuration)
 
-    # The event loop.
+    # These methods run the engine on the event loop.
 
     def _begin(self, early: list[Frame]) -> None:
-        """Start taking part, first with the frames that arrived while this node waited."""
+        """Start the engine, then process the frames that were buffered during startup."""
         self.engine.begin()
         for connection, channel, content in early:
             connection.receive(channel, content)
@@ -286,7 +286,7 @@ class Driver:
         self.turn()
 
     def turn(self) -> None:
-        """Tick now, and cancel the scheduled turn. Must not be called from a hook."""
+        """Tick now instead of when `wake` scheduled it. Must not be called from a hook."""
         if self._scheduled is not None:
             self._scheduled.cancel()
             self._scheduled = None
@@ -320,7 +320,7 @@ class Driver:
     def _flush(self) -> None:
         """Write all changes as one generation, and send the outbox after they are durable."""
         if self._is_writing:
-            return  # `_written` calls this again, so the outbox is sent with the next generation.
+            return  # `_written` flushes again when the current write finishes.
         outbox, self._outbox = self._outbox, []
         self._outbox_bytes.clear()
         if not self._log.is_dirty:
@@ -373,7 +373,7 @@ class Driver:
 
 
 def _seen(connection: PeerConnection) -> Seen:
-    assert connection.greeting is not None, "a connected peer has sent its greeting"
+    assert connection.greeting is not None, "a connected peer must have sent its greeting"
     return Seen(connection.heard_at, connection.greeting.http)
 
 

@@ -28,7 +28,7 @@ class Elector(Recognizer):
         self._transfer_to: str | None = None
         self._transfer_until = 0.0
         self._leader_heard_at = float("-inf")
-        # Whether the leader has stepped down or disconnected since it was last heard.
+        # Whether the leader has stepped down or disconnected since this node last heard from it.
         self._is_leader_gone = False
         super().__init__(settings)
         self._random = settings.random
@@ -37,7 +37,7 @@ class Elector(Recognizer):
         self.look_for_leader_at(self.clock() + self.timing.heartbeat * (1 + settings.random()))
 
     def begin(self) -> None:
-        """Start taking part. If a member has reported a newer log, let it stand for election first.
+        """Set the first election deadline, letting a member with a newer log campaign first.
 
         Raft is safe with any candidate. But disks may have lost entries without any member
         noticing. The member with the newest log is the most likely to still have them.
@@ -53,8 +53,9 @@ class Elector(Recognizer):
         self.remember()
         super().peer_disconnected(peer)
         if peer == self.leader and not self.is_leader:
-            # Usually the leader's process died. The other members start their pre-votes one after
-            # the other, so that the votes are not split. Pre-votes do not disturb a living leader.
+            # A lost connection usually means that the leader's process died. The members stagger
+            # their pre-votes to avoid a split vote. If the leader is alive, pre-votes do not
+            # disturb it.
             self._is_leader_gone = True
             survivors = sorted({*self._roster.active(), self.node_id} - {peer})
             soon = self.clock() + _TURN_SECONDS * survivors.index(self.node_id)
@@ -145,11 +146,11 @@ class Elector(Recognizer):
         return False
 
     def _reconsider(self) -> None:
-        """Answer pre-vote requests that were held back because the leader was still heard.
+        """Answer pre-vote requests that were deferred because the leader still seemed alive.
 
-        The first peer that notices the leader's death asks too early: this node heard the leader so
-        recently that it still considers the leader alive. The peer repeats its request only after
-        an election timeout, so the first request stays valid until then.
+        The first peer that notices the leader's death asks too early: this node heard from the
+        leader so recently that it still considers the leader alive. The peer repeats its request
+        only after an election timeout, so the first request stays valid until then.
         """
         withheld, self._withheld = self._withheld, {}
         oldest = self.clock() - self.timing.election_min
@@ -162,8 +163,8 @@ class Elector(Recognizer):
 
         If two nodes ask at the same time and grant each other's requests, both campaign and split
         the votes. To prevent this, the node with the older log gives up its own pre-vote; if both
-        logs are equal, the node with the higher id does. It gives up in time, because a connection
-        preserves the order: the peer's request arrives before the peer's grant.
+        logs are equal, the node with the higher id does. That node always withdraws before it can
+        count the peer's grant, because the peer's request arrives first on the same connection.
         """
         mine, theirs = self.standing, _end_in(message)
         if theirs < mine:
@@ -189,7 +190,7 @@ class Elector(Recognizer):
         if message["term"] < self.term:
             self._answer_stale(peer)
             return False
-        # A voter that recently heard its leader does not vote for another node (dissertation,
+        # A voter that recently heard from its leader does not vote for another node (dissertation,
         # §4.2.3), unless that leader asked for the election.
         if self._hears_a_leader() and not message["forced"]:
             return False
@@ -202,7 +203,7 @@ class Elector(Recognizer):
         return True
 
     def _rule_vote(self, peer: str, message: Message) -> bool:
-        """Count a vote, but only from members, and only one from each (D13)."""
+        """Count a vote, but only from members, and only one from each (defect D13)."""
         if message["from_term"] == message["term"] == self.term and self.is_candidate:
             self.note_term(peer, self.term)
             if self._roster[peer].is_counted:
@@ -227,7 +228,7 @@ class Elector(Recognizer):
         return False
 
     def _answer_stale(self, peer: str) -> None:
-        """Tell a sender that its term is old; pysyncobj would not answer (D12)."""
+        """Tell *peer* that its term is outdated. pysyncobj would not answer (defect D12)."""
         self.dispatch(peer, {"type": "stale_term"})
 
     def _continue_transfer(self, peer: str) -> None:

@@ -43,8 +43,10 @@ _NUMBERS = frozenset(
     }
 )
 _NUMBER_MAX = 2**62
-_TERM_LEAP_MAX = 1_000_000  # A peer's term may be this far ahead: more than a week of elections.
-APPLY_SECONDS = 0.02  # How long entries may be applied in one turn of the event loop.
+# How far a peer's term may exceed this node's. Constant elections would take more than a week to
+# raise the term this much.
+_TERM_LEAP_MAX = 1_000_000
+APPLY_SECONDS = 0.02  # The time budget for applying entries in one event-loop iteration.
 
 
 class Engine(Replicator):
@@ -67,14 +69,15 @@ class Engine(Replicator):
         )
 
     def leader_contact(self) -> float:
-        """Seconds since this node heard the leader. On the leader, since a majority answered."""
+        """Seconds since the last contact with the leader or, on the leader, with a majority."""
         if not self.is_leader:
             return self.clock() - self._leader_heard_at
         needed = len(self.configuration.members) // 2
         return max(0.0, self.clock() - self.answered_at()[needed - 1]) if needed else 0.0
 
     def follows(self) -> None:
-        # The previous leader is this node. It was active until a majority last answered.
+        # If this node is stepping down, its leadership counts as active up to the last time that a
+        # majority answered it.
         if self.is_leader:
             self.heard_leader_until(self.clock() - self.leader_contact())
         super().follows()
@@ -127,7 +130,7 @@ class Engine(Replicator):
         """Apply committed entries that are on this disk, for a limited time. True if some are left.
 
         If an entry fails, the error is raised and the entry is not tried again. pysyncobj would
-        hang or apply it twice (D6, D7).
+        hang or apply it twice (defects D6, D7).
         """
         log, applied = self.log, self.applied_index
         until = self.certain_index
@@ -155,7 +158,7 @@ class Engine(Replicator):
     # Outgoing messages.
 
     def dispatch(self, peer: str, message: Message, *, is_urgent: bool = False) -> bool:
-        """Send *message* with the sender's term, which every message carries (D13)."""
+        """Send *message*, adding this node's term as every message requires (defect D13)."""
         message["from_term"] = self.term
         if message["type"] == "request_vote":
             message["forced"] = self._is_forced
@@ -165,7 +168,7 @@ class Engine(Replicator):
     # Incoming messages.
 
     def receive(self, peer: str, message: Message) -> bool:
-        """Process a message from *peer*, without the errors that pysyncobj would make.
+        """Process a message from *peer*, working around pysyncobj's defects.
 
         Returns:
             Whether there may be something to do now in `tick` or `apply_committed`.
@@ -177,7 +180,8 @@ class Engine(Replicator):
         handler = _RULES.get(message["type"])
         progress = self._roster.get(peer)
         if handler is None or progress is None:
-            # Quorate does not use pysyncobj's forwarding (D8), snapshots and chunks (D18).
+            # Quorate does not use pysyncobj's messages for command forwarding (defect D8), or for
+            # snapshots and chunked commands (defect D18).
             return False
         self._check_numbers(peer, message)
         kind = message["type"]
@@ -202,7 +206,7 @@ class Engine(Replicator):
         return self.term, self.leader, self.is_candidate
 
     def _check_numbers(self, peer: str, message: Message) -> None:
-        """Reject impossible numbers: one faulty member could raise everyone's term for good."""
+        """Reject out-of-range numbers, so that a faulty peer cannot inflate every node's term."""
         for name, value in message.items():
             if name in _NUMBERS and (type(value) is not int or not 0 <= value <= _NUMBER_MAX):
                 raise WireError(f"{peer} sent an invalid {name}: {value!r:.40}")
@@ -228,7 +232,7 @@ _RULES: dict[str, Callable[[Engine, str, Message], bool]] = {
 }
 
 # Messages of these types rarely change anything. Each function returns the values that such a
-# message may change. They are compared before and after the message.
+# message may change. The engine compares these values before and after it processes the message.
 _CALLS_IF_CHANGED: dict[str, Callable[[Engine], object]] = {
     "heartbeat": Engine._followed,
     "heartbeat_ack": Engine._confirmed_round,

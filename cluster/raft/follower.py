@@ -22,7 +22,7 @@ class Follower(Elector):
 
     def __init__(self, settings: EngineSettings) -> None:
         self._keep_tail = False
-        # A term and an index. Up to this index, the log is known to match the leader of this term.
+        # (term, index): this log is known to match the log of that term's leader up to that index.
         self._matched = (0, 0)
         super().__init__(settings)
 
@@ -62,7 +62,9 @@ class Follower(Elector):
         return True
 
     def _strip_matching_prefix(self, message: Message) -> None:
-        """Leave only entries that are new here, so that no acknowledged entry is truncated (D2).
+        """Remove the entries that this node already has from an append message.
+
+        This prevents the truncation of acknowledged entries (defect D2).
 
         pysyncobj deletes all entries after `prevLogIdx`, even those that match, so a delayed append
         would remove entries that a majority relies on. pysyncobj also commits up to the end of this
@@ -71,7 +73,8 @@ class Follower(Elector):
         """
         self._keep_tail = False
         log, entries = self.log, message["entries"]
-        if message["prevLogIdx"] < log.first_index:  # A snapshot replaces the earliest entries.
+        # The entries before `first_index` were compacted into a snapshot.
+        if message["prevLogIdx"] < log.first_index:
             entries = [entry for entry in entries if entry[1] > log.first_index]
             if not entries or entries[0][1] != log.first_index + 1:
                 return
@@ -79,7 +82,7 @@ class Follower(Elector):
             message["prevLogTerm"] = log.term_at(log.first_index)
         previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
         if log.term_at(previous) != previous_term:
-            return  # pysyncobj answers with a reset and truncates nothing.
+            return  # pysyncobj rejects the append and truncates nothing.
         matched = previous + len(entries)
         self._matched = max(self._matched, (message["term"], matched))
         known = 0
@@ -128,16 +131,19 @@ class Follower(Elector):
             self.commit(min(message["commit_index"], matched, self.log.last_index))
         return False
 
-    # Called by pysyncobj in place of its own code (`Rules`).
+    # pysyncobj calls these methods instead of its own implementations (see `Rules`).
 
     def truncate(self, index: int) -> None:
-        """Delete the entries from *index* on, but only if they contradict the leader's log (D2)."""
+        """Delete the entries from *index* on, but only if they conflict with the leader's log.
+
+        This prevents defect D2 in `docs/raft.md`.
+        """
         if not self._keep_tail:
             reach("engine.before_truncation")
             self.log.deleteEntriesFrom(index - self.log.first_index)
 
     def answer(self, peer: str, next_index: int | None) -> None:
-        """Answer an append. After a mismatch, ask for all entries that are not committed (D11)."""
+        """Answer an append. After a mismatch, ask for all uncommitted entries (defect D11)."""
         is_reset = next_index is None
         if next_index is None:
             next_index = max(self.commit_index, self.log.first_index) + 1

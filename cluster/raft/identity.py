@@ -22,7 +22,7 @@ _FILE = "identity"
 
 
 class Identity(NamedTuple):
-    """The node that a data directory belongs to. The log has the id of the node's cluster."""
+    """The node that a data directory belongs to. The cluster id is stored in the log instead."""
 
     node_id: str
     incarnation: str
@@ -32,7 +32,7 @@ UNCLAIMED = Identity("", "")  # A restored backup belongs to the first node that
 
 
 def leave_unclaimed(storage: Storage) -> None:
-    """Let the next node that starts with *storage* claim it, although there is a log."""
+    """Let the next node that starts with *storage* claim it, even though it contains a log."""
     write_file(storage, _FILE, _pack(UNCLAIMED))
 
 
@@ -49,7 +49,7 @@ def claim(storage: Storage, *, node_id: str, incarnation: str) -> Identity:
         StorageMismatch: the directory belongs to another node.
         StorageDamaged: the identity cannot be read, or it is missing although there is a log.
     """
-    # Ignore the file `disks`: it may exist without any other file, and may be missing.
+    # Ignore the file `disks`. It is optional, and it can exist in an otherwise empty directory.
     names = [name for name in storage.names() if name != disk_records.FILE]
     if _FILE not in names:
         if names:

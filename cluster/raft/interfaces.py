@@ -54,7 +54,7 @@ class EngineHooks(Protocol):
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:
         """Send *message* to *peer* after the log is durable, or earlier if its type is in `AHEAD`.
 
-        An urgent message claims nothing about the log and is sent at once.
+        An urgent message does not depend on the log being durable, so it is sent at once.
         """
 
     def is_congested(self, peer: str) -> bool:

@@ -48,7 +48,7 @@ class Generation(NamedTuple):
     number: int
     segment: str
     frame: bytes
-    # Whether it contains only entries for the state machine: no term, vote, truncation or
+    # Whether the frame contains only entries for the state machine: no term, vote, truncation or
     # configuration.
     is_plain: bool
 
@@ -88,8 +88,10 @@ class Log:
         self._evictable_bytes = 0
         # Commands in the newest frames stay in memory, up to this total size.
         self._kept_bytes = segment_bytes // 8
-        self._small_frame_bytes = segment_bytes // 8192  # Evicting smaller frames saves too little.
-        self._evicted: dict[int, tuple[FramePlace, int]] = {}  # Log index -> frame, command size.
+        # Frames below this size stay in memory, because evicting them would save too little.
+        self._small_frame_bytes = segment_bytes // 8192
+        # For each evicted log index: the location of its frame, and the size of its command.
+        self._evicted: dict[int, tuple[FramePlace, int]] = {}
         self._sealed_index = self.last_index  # The last entry of the newest sealed generation.
 
     @classmethod
@@ -238,7 +240,7 @@ class Log:
         return bool(self._records)
 
     def seal(self) -> Generation:
-        """Make a generation of all changes since the last generation."""
+        """Collect all pending changes into the next generation (one atomic disk write)."""
         self._generation += 1
         starts_segment = self._segment_name is None or self._segment_size >= self._segment_bytes
         records = self._records
@@ -275,7 +277,7 @@ class Log:
 
     def written(self, generation: Generation) -> None:
         """Record, on the event loop, that *generation* is durable."""
-        assert generation.number == self._generation, "one generation is written at a time"
+        assert generation.number == self._generation, "log writes must not overlap"
         self.durable_index = self._sealed_index
 
     def close(self) -> None:
@@ -321,7 +323,7 @@ class Log:
         self._sealed_index = min(self._sealed_index, self.last_index)
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: ARG002, N802, N803 - pysyncobj's
-        raise AssertionError("only Quorate compacts the log, never pysyncobj")
+        raise AssertionError("pysyncobj must not compact the log; Quorate does that itself")
 
     @overload
     def __getitem__(self, item: int) -> Entry: ...

@@ -25,8 +25,9 @@ BATCH_ENTRIES = 1_024
 STALL_TIMEOUTS = 5  # A leader steps down if a disk write takes this many election timeouts.
 FLIGHT_ENTRIES = 4_096  # The limit for entries that were sent to a follower but not acknowledged.
 BATCH_SECONDS = 0.01  # The time between two batches for a follower without clients.
-# How long a follower counts as having clients after a request. This must be much less than 2 s,
-# because even an unused follower asks the leader for its commit index that often.
+# After a request from a follower, the leader assumes for this long that the follower has clients.
+# This must be much less than 2 s, because even an idle follower asks for the commit index every 2
+# s.
 CLIENTS_SECONDS = 0.2
 
 
@@ -110,8 +111,8 @@ class Replicator(Follower):
     def _is_needed(self, progress: Progress) -> bool:
         """Whether this follower must get new entries at once.
 
-        This is true if a majority needs it, if its vote does not count yet, or during a leadership
-        transfer.
+        This is true if the follower is one of the fastest ones that make up a majority, if its vote
+        does not count yet, or during a leadership transfer.
         """
         if self._transfer_to is not None or not progress.is_counted:
             return True
@@ -164,12 +165,13 @@ class Replicator(Follower):
     # Incoming messages.
 
     def _rule_ack(self, peer: str, message: Message) -> bool:
-        """Process an acknowledgement. pysyncobj would resend entries that are on their way (D2)."""
+        """Process an acknowledgement. pysyncobj would resend in-flight entries (defect D2)."""
         if message["from_term"] != self.term or not self.is_leader:
-            return False  # pysyncobj would accept an acknowledgement from another term (D13).
+            # pysyncobj would accept an acknowledgement from another term (defect D13).
+            return False
         progress = self._roster[peer]
         if message["reset"]:
-            # A delayed reset must not revoke what was acknowledged in this term (D2).
+            # A delayed rejection must not undo an acknowledgement from this term (defect D2).
             if message["next_node_idx"] <= progress.held_index:
                 logger.warning(
                     "%s acknowledged entries up to %d, but now asks for entry %d: check its disk",
@@ -192,7 +194,7 @@ class Replicator(Follower):
         return False
 
     def _is_idle(self, peer: str, ack: Message) -> bool:
-        """Whether the acknowledgement leaves nothing to do for a tick.
+        """Whether the engine can skip the tick after this acknowledgement.
 
         This is true of most acknowledgements: those of entries that are already committed, and
         answers to empty appends.

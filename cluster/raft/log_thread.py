@@ -58,7 +58,8 @@ class LogThread(Executor):
             result = work()
         except Exception as raised:  # noqa: BLE001 - the future reports it.
             error = raised
-        with contextlib.suppress(RuntimeError):  # The loop is closed, so nobody waits.
+        # `RuntimeError` means that the loop is closed, so nothing is waiting for the result.
+        with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(_finish, future, result, error)
 
 

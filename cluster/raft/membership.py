@@ -27,11 +27,12 @@ _VERSION = 1
 
 
 class Stage(IntEnum):
-    """How far the cluster has been formed."""
+    """The stages of bootstrapping a new cluster."""
 
     UNFORMED = 0  # The members are known only from the command line.
-    FORMING = 1  # All incarnations are known. FORMED follows when all members have stored them.
-    FORMED = 2  # From now on a majority decides.
+    # Every member's disk incarnation is known, but not all members have stored this list yet.
+    FORMING = 1
+    FORMED = 2  # Elections and commits now need only a majority, not all members.
 
 
 class Member(NamedTuple):
@@ -73,7 +74,7 @@ class Configuration(NamedTuple):
         return Configuration(Stage.FORMING, cluster_id, members)
 
     def formed(self) -> Configuration:
-        """This configuration in the stage FORMED, in which a majority decides."""
+        """Return a copy in the stage `FORMED`, where a majority can elect and commit."""
         return self._replace(stage=Stage.FORMED)
 
     def with_member(self, member: Member) -> Configuration:
@@ -94,7 +95,7 @@ class Configuration(NamedTuple):
         return self._replace(members=members) if self.stage is Stage.UNFORMED else self
 
     def pack(self) -> bytes:
-        """The content of a log entry."""
+        """Serialize this configuration as the content of a log entry."""
         members = [list(member) for member in self.members]
         return CONFIGURATION + bytes(
             msgpack.packb([_VERSION, int(self.stage), self.cluster_id, members])
@@ -116,6 +117,6 @@ def unpack(command: bytes) -> Configuration:
 
 
 def unformed(addresses: Mapping[str, str]) -> Configuration:
-    """The configuration from the command line, before the members have met."""
+    """The initial configuration from the command line, used until all members have connected."""
     members: Iterable[Member] = (Member(id_, raft, "") for id_, raft in sorted(addresses.items()))
     return Configuration(Stage.UNFORMED, "", tuple(members))

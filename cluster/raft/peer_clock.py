@@ -24,8 +24,8 @@ class PeerClock:
 
     def __init__(self) -> None:
         self._wall_ms: int | None = None  # The peer's wall clock in its last ping.
-        self._sent_ms = 0  # When the peer sent that ping, by the clock of the peer's event loop.
-        self._came_ms = 0  # When this node received that ping, by the clock of its own event loop.
+        self._sent_ms = 0  # When the peer sent its last ping, in the peer's event-loop time.
+        self._came_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
         self._round_trip_ms: int | None = None
         self.answered_ms = -1  # When this node sent the newest ping that the peer has answered.
 

@@ -13,7 +13,7 @@ _match_index = attrgetter("match_index")
 
 
 class Progress:
-    """One peer. Indexes and rounds are used only by a leader."""
+    """The replication state of one peer. Only a leader uses the index and round fields."""
 
     __slots__ = (
         "_goal",
@@ -53,7 +53,7 @@ class Progress:
         self._goal_set_at = -math.inf
 
     def acknowledged(self, index: int) -> None:
-        """Record that the peer has the log up to *index*. Late messages change nothing (D2)."""
+        """Record that the peer has the log up to *index*. Ignore late messages (defect D2)."""
         self.match_index = max(self.match_index, index)
         self.held_index = max(self.held_index, index)
         self.next_index = max(self.next_index, index + 1)
@@ -82,7 +82,8 @@ class Roster:
         self._active: dict[str, Progress] = {}
         self._members: tuple[str, ...] = ()
         self.learners: set[str] = set()
-        self.is_complete = False  # Whether the cluster is formed, and all other members count.
+        # Whether the cluster is formed and the votes of all other members count.
+        self.is_complete = False
 
     def __getitem__(self, peer: str) -> Progress:
         return self._all[peer]
@@ -111,7 +112,7 @@ class Roster:
         self.recount(configuration)
 
     def recount(self, configuration: Configuration) -> None:
-        """Update which peers count, after a change of the members or a new connection."""
+        """Recompute whose votes count, after a membership change or a new connection."""
         for peer, progress in self._all.items():
             progress.is_counted = configuration.counts(peer, progress.incarnation)
         self.is_complete = configuration.stage is Stage.FORMED and all(
@@ -149,7 +150,7 @@ class Roster:
         return progress
 
     def lead(self, next_index: int) -> None:
-        """Start to lead. It is not known yet which entries the members have."""
+        """Reset all peers' progress: a new leader does not know which entries they have."""
         for progress in self._all.values():
             progress.next_index = next_index
             progress.forget()

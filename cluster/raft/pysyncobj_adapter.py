@@ -93,7 +93,7 @@ class PlainState(PrivateState):
         self._SyncObj__newAppendEntriesTime = 0
         self._next_tick_at = -math.inf
 
-    # The members that pysyncobj counts.
+    # These methods access pysyncobj's state for the other members.
 
     def set_members(self, others: set[Node], linked: set[Node]) -> None:
         """Set the other members, and whether each one is connected."""
@@ -193,7 +193,7 @@ class Rules(Protocol):
 
     @abstractmethod
     def truncate(self, index: int) -> None:
-        """Delete the entries from *index* on, if they really conflict (D2)."""
+        """Delete the entries from *index* on, if they really conflict (defect D2)."""
 
     @abstractmethod
     def campaigns(self) -> None:
@@ -220,7 +220,7 @@ class Stock(PlainState, SyncObj, Rules):
         self.clock = settings.clock
         self.log = settings.log
         self.is_leader = self.is_candidate = False
-        self.election_deadline = math.inf  # When to start an election if no leader is heard.
+        self.election_deadline = math.inf  # When to campaign if the leader stays silent.
         self._is_electing = False
         super().__init__(
             Peer(self.node_id),
@@ -237,7 +237,7 @@ class Stock(PlainState, SyncObj, Rules):
                 appendEntriesBatchSizeBytes=1 << 40,  # Never reached: no chunked commands (D18).
                 logCompactionMinEntries=1 << 40,  # Never reached: Quorate compacts the log itself.
                 logCompactionMinTime=1 << 40,
-                dynamicMembershipChange=False,  # Quorate changes members by its own entries (D3).
+                dynamicMembershipChange=False,  # Quorate manages membership (defect D3).
             ),
             transport=_Outlet(self),
         )
@@ -247,7 +247,7 @@ class Stock(PlainState, SyncObj, Rules):
         assert self.election_deadline < math.inf, "pysyncobj did not set raftElectionDeadline"
         self._SyncObj__raftLastApplied = self._SyncObj__raftCommitIndex = settings.start.index
 
-    # Control of pysyncobj.
+    # The engine uses these methods to control pysyncobj.
 
     def look_for_leader_at(self, when: float) -> None:
         """Set the election deadline."""
@@ -302,7 +302,7 @@ class Stock(PlainState, SyncObj, Rules):
         self._SyncObj__onBecomeLeader()
 
     def process(self, node: Node, message: Message) -> None:
-        """Pass *message*, which has been made safe, to pysyncobj."""
+        """Pass *message* to pysyncobj. The engine must have checked or rewritten it first."""
         self._SyncObj__onMessageReceived(node, message)
 
     # pysyncobj calls these methods.
@@ -353,7 +353,7 @@ class Stock(PlainState, SyncObj, Rules):
         """Do nothing: Quorate compacts the log itself."""
 
     def _checkCommandsToApply(self) -> None:  # noqa: N802 - pysyncobj's name
-        """Do nothing: Quorate appends commands itself and never queues them in pysyncobj (D8)."""
+        """Do nothing: Quorate appends commands without pysyncobj's queue (defect D8)."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: ARG002, N802, N803
         raise AssertionError("pysyncobj must not read or write snapshots")

@@ -87,7 +87,7 @@ def replay(storage: Storage) -> Replay:
 
 
 class Replay:
-    """The log, as far as the segments have been read."""
+    """Rebuilds the log by reading its segments one at a time."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage

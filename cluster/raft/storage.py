@@ -52,7 +52,7 @@ class Storage(Protocol):
     """A directory of named files. The simulator implements one with torn writes and bit rot."""
 
     def names(self) -> list[str]:
-        """The names of the files, sorted, without drafts."""
+        """The sorted file names, excluding uncommitted temporary files (drafts)."""
 
     def read(self, name: str) -> bytes:
         """The content of *name*."""

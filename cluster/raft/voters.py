@@ -23,7 +23,7 @@ class Electorate(Stock):
         self.incarnation = settings.memory.incarnation
         self.configuration = self._base = settings.start.configuration
         self._formed_index = 0  # The entry that formed the cluster; 0 if a snapshot contains it.
-        self._adopted: Entry | None = None  # The log entry of `configuration`.
+        self._adopted: Entry | None = None  # The log entry that `configuration` was read from.
         self._hooks = settings.hooks
         self._roster = Roster(settings.memory.node_id, Peer)
         super().__init__(settings)
@@ -57,7 +57,7 @@ class Electorate(Stock):
     # Connections.
 
     def peer_connected(self, peer: str, incarnation: str) -> None:
-        """Record a new connection to *peer*. Messages may be lost with the old connection."""
+        """Record a new connection to *peer*. Messages on the old one may have been lost."""
         progress = self._roster.connect(peer, incarnation, self.log.last_index + 1)
         self._roster.recount(self.configuration)
         if self.configuration.member(peer) is not None:
@@ -72,11 +72,12 @@ class Electorate(Stock):
         if progress is not None:
             self.set_linked(progress.node, is_linked=False)
 
-    # Changes of one member at a time, effective when appended (dissertation, §4.1).
+    # These methods change the membership, one member at a time. A change takes effect as soon as it
+    # is appended (Raft dissertation, §4.1).
 
     @property
     def is_changing(self) -> bool:
-        """Whether a configuration is appended but not yet committed (D3)."""
+        """Whether a configuration is appended but not yet committed (see defect D3)."""
         entries = self.log.configurations
         return bool(entries) and entries[-1][1] > self.commit_index
 
@@ -107,9 +108,9 @@ class Electorate(Stock):
     def change(self, configuration: Configuration) -> tuple[int, int]:
         """Append *configuration*. All earlier configurations must be committed."""
         assert self.has_applied_own_term(), (
-            "members may change only after the no-op of the leader's term (dissertation, §4.1)"
+            "the leader must apply its no-op before it changes members (Raft dissertation, §4.1)"
         )
-        assert not self.is_changing, "only one member may change at a time (D3)"
+        assert not self.is_changing, "only one member may change at a time (defect D3)"
         reach("engine.before_change")
         position = self._append(configuration.pack())
         self._adopt_configuration()
@@ -122,7 +123,7 @@ class Electorate(Stock):
         return unpack(known[-1][0]) if known else self._base
 
     def _append(self, command: bytes) -> tuple[int, int]:
-        assert self.is_leader, "only the leader appends"
+        assert self.is_leader, "only the leader may append entries"
         index, term = self.log.last_index + 1, self.term
         self.log.add(command, index, term)
         return index, term
@@ -153,10 +154,10 @@ class Electorate(Stock):
             self._adopt_configuration()
 
     def _push_matches(self) -> None:
-        """Tell pysyncobj up to which entry each member has the log.
+        """Pass each member's match index to pysyncobj.
 
-        Before the stage FORMED, an entry is committed only when all members have it. So every
-        member is reported with the lowest position of all members.
+        Until the cluster is `FORMED`, an entry is committed only when all members have it. To
+        enforce this, the lowest match index is reported for every member.
         """
         is_formed = self.configuration.stage is Stage.FORMED
         others = [m for m in self.configuration.members if m.id != self.node_id]
@@ -196,11 +197,13 @@ class Electorate(Stock):
     def _readmit(self) -> None:
         """Readmit a member that returned with a new disk, in two steps.
 
-        The first configuration names no incarnation for this member, so only the other members can
-        commit it. A deposed leader does not get their votes. Once the member has caught up, the
-        second configuration names its new incarnation. With a single step, the old majority (with
-        the lost disk) and the new one (with the new disk) might not overlap. Then a deposed leader
-        could commit conflicting entries with the new disk.
+        First, the leader appends a configuration without a disk incarnation for this member. Only
+        the other members can commit it, and they will not do so for a deposed leader. Once the
+        member has caught up, a second configuration records its new incarnation.
+
+        With a single step, the old majority (with the lost disk) and the new one (with the new
+        disk) might not overlap. A deposed leader could then count the new disk towards its majority
+        and commit conflicting entries.
         """
         for member in self.configuration.members:
             incarnation = self.incarnation_of(member.id)
