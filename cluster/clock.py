@@ -1,4 +1,4 @@
-"""The wall time that the leader writes into log entries. The clocks of a majority decide it.
+"""The wall time that the leader writes into log entries, based on a majority of the clocks.
 
 This time advances with the leader's monotonic clock and is compared with the members' wall clocks.
 If a majority of the wall clocks is ahead, for example after an outage or after the hosts slept, the
@@ -19,7 +19,8 @@ from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.machine import StateMachine
 
 TOLERANCE_MS = 100  # Clocks that NTP synchronizes may differ by this much.
-FAR_OFF_MS = 10_000  # A host whose clock differs by more must not lead.
+# A host must not lead if its clock is further than this from the majority's time.
+FAR_OFF_MS = 10_000
 
 
 class MajorityClock:
@@ -32,7 +33,8 @@ class MajorityClock:
         self._machine = machine
         self._wall_ms = wall_ms  # This host's wall clock.
         self._loop = asyncio.get_running_loop()
-        self._base_ms: int | None = None  # None until `now_ms` has read the time in the state.
+        # None until `now_ms` has read the starting time from the state machine.
+        self._base_ms: int | None = None
         self._since = 0.0
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
@@ -105,10 +107,10 @@ class MajorityClock:
         return own_ms - _distance_ms(own_ms, self.agreed())
 
     def _confirmed_error_ms(self) -> int:
-        """How far the calendar is ahead of a majority's clocks; negative if it is behind.
+        """How far the cluster's calendar time is ahead of the majority's; negative if behind.
 
-        Known readings may be old, and clocks that were wrong at different times must not count as a
-        majority. So every clock is read again before the time is corrected.
+        Every clock is read again before the time is corrected. With cached readings, clocks that
+        were wrong at different times could be mistaken for a majority.
         """
         if self._machine.version < DATES_FROM:
             return 0

@@ -46,7 +46,7 @@ from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
 
 ENTRY_VERSION = 1
-KINDS_REMEMBERED_MAX = 16_384  # The size of each cache of kinds: for packing, and for unpacking.
+KINDS_REMEMBERED_MAX = 16_384  # The size of the two `Kind` caches (packing and unpacking).
 
 # All op codes. Add new ones at the end, and never change or remove one.
 OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
@@ -295,7 +295,7 @@ def _signed_values(command: commands.Signed[Any]) -> tuple[Any, ...]:
 
 def _new_task(values: tuple[Any, ...]) -> NewTask:
     if len(values) < _TASK_FIELDS:
-        values = NewTask(*values)  # Adds the defaults.
+        values = NewTask(*values)  # Fills in defaults for the missing fields.
     id_, payload, kind, delay_ms, run_at_ms, extras, key = values
     extras = None if extras is None else Extras.of_plain(extras)
     key = None if key is None else Idempotency(*key)
@@ -304,7 +304,7 @@ def _new_task(values: tuple[Any, ...]) -> NewTask:
 
 @lru_cache(maxsize=KINDS_REMEMBERED_MAX)
 def _kind(packed: bytes) -> Kind:
-    """Unpack a kind that `_packed_kind` packed. Tasks of one kind share the object."""
+    """Unpack the result of `_packed_kind`. Tasks with equal settings share one `Kind` object."""
     return Kind.of_plain(_unpack(packed))
 
 
@@ -314,11 +314,11 @@ def _packed_kind(kind: Kind) -> bytes:
 
 
 def _submit_values(command: Submit) -> tuple[Any, ...]:
-    """The fields of a submission. Each task's kind is packed separately."""
+    """The fields of a submission. Each task's `Kind` is packed separately."""
     tasks: list[tuple[Any, ...]] = []
     packed_kind, last_kind = b"", None
     for id_, payload, kind, delay_ms, run_at_ms, extras, key in command.tasks:
-        if kind is not last_kind:  # Looking up a kind is slow: all its fields are hashed.
+        if kind is not last_kind:  # A cache lookup is slow: it hashes every field of the `Kind`.
             packed_kind, last_kind = _packed_kind(kind), kind
         extra_values = None if extras is None else values_of_extras(extras)
         tasks.append((id_, payload, packed_kind, delay_ms, run_at_ms, extra_values, key))
@@ -339,7 +339,8 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
     names = [field.name for field in fields(command_type)]
     if not names:
         return lambda _command: ()
-    values: Callable[[Any], Any] = attrgetter(*names)  # With one name, it returns no tuple.
+    # Given a single name, `attrgetter` returns the bare value instead of a tuple.
+    values: Callable[[Any], Any] = attrgetter(*names)
     later = tuple(field.default for field in fields(command_type) if "since" in field.metadata)
     if later:
         first = len(names) - len(later)
@@ -348,7 +349,7 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
 
 
 def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return *values* without those at the end that equal their defaults.
+    """Return *values* without the trailing values that equal their defaults.
 
     Values before the index *first* are always kept. *later* contains the defaults of all other
     values.
@@ -363,7 +364,8 @@ def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> t
 _pack: Final = msgspec.msgpack.encode
 _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 _TASK_FIELDS: Final = len(NewTask._fields)
-_FILTER_FIELDS = TaskFilter._fields.index("error")  # All versions have this many fields.
+# The number of `TaskFilter` fields that every version of Quorate supports.
+_FILTER_FIELDS = TaskFilter._fields.index("error")
 _PACKERS = {command_type: (code, _values(command_type)) for code, command_type in OPS}
 _PACKERS[Submit] = (1, _submit_values)
 _PACKERS[ActOnTasks] = (25, _act_on_tasks_values)

@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
-_CHECK_SECONDS = 0.01  # Checks that need not run in every turn run at most this often.
+_CHECK_SECONDS = 0.01  # The minimum interval between checks that need not run on every tick.
 
 
 class Participant:

@@ -110,7 +110,7 @@ class Replica(Participant):
     async def copy(
         self, *, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
     ) -> AsyncIterator[SnapshotCopy]:
-        """Make a consistent copy of the state, with all that was acknowledged before the call.
+        """Make a consistent copy of the state, including every write acknowledged so far.
 
         The time limit does not include writing the copy, which may take a minute.
 
@@ -160,7 +160,7 @@ class Replica(Participant):
         await self._membership_changes.ask("lead", to, timeout_seconds=timeout_seconds)
 
     async def upgrade(self, *, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS) -> None:
-        """Switch to the newest rules that this version of Quorate supports. This is irreversible.
+        """Irreversibly switch to the newest state machine version that this program supports.
 
         Raises:
             ChangeRefused: a member runs an older version or cannot be reached.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Generic, TypeVar
 
-PROPOSE_TIMEOUT_SECONDS = 5.0  # Includes the time in which there is no leader.
+PROPOSE_TIMEOUT_SECONDS = 5.0  # Includes any time spent waiting for a leader to be elected.
 
 R = TypeVar("R")
 A = TypeVar("A")

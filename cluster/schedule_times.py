@@ -1,9 +1,9 @@
-"""Computes the moments at which a schedule is due, from its cron expressions or its interval.
+"""Computes the times at which a schedule is due, from its cron expressions or its interval.
 
-The state machine must not use this: the answers depend on the host's time zone data. cronsim
-interprets the expressions as Debian's cron does. In autumn, clocks repeat an hour. During this
-hour, a schedule is due once if its minute and hour are fixed, and twice if one of them begins with
-`*`. If clocks skip a fixed time in spring, the schedule is due right after the skipped hour.
+The state machine must not use this module, because its results depend on the host's time zone data.
+cronsim interprets the expressions as Debian's cron does. In autumn, clocks repeat an hour. During
+this hour, a schedule is due once if its minute and hour are fixed, and twice if one of them begins
+with `*`. If clocks skip a fixed time in spring, the schedule is due right after the skipped hour.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ _ALIASES = {
 }
 _UNTIL_SUNDAY = re.compile(r"-sun\b", re.IGNORECASE)  # cronsim reads "-sun" as "-0".
 _MINUTE_MS = 60_000
-_YEARS_MAX = 50  # cronsim does not search further ahead for a date either.
+_YEARS_MAX = 50  # How far ahead to search for a matching date. cronsim has the same limit.
 
 
 def moments(timing: Timing, *, after_ms: int) -> Iterator[int]:
-    """The moments after *after_ms*, in order. There may be infinitely many.
+    """Yield the schedule's due times after *after_ms*, in order. There may be infinitely many.
 
     Raises:
         ValueError: this host does not know the time zone.
@@ -124,15 +124,17 @@ def _next_minute(fields: str, zone: ZoneInfo, minute: int) -> int | None:
 
 
 def _next_shown(fields: str, now: datetime, minute: int) -> int | None:
-    """The next minute at which clocks show a time that matches.
+    """The next minute whose local time matches the cron *fields*.
 
-    cronsim gets no time zone here: with one, it misses times after clocks change by half an hour.
+    cronsim is called without a time zone. Given one, it misses matches after a half-hour daylight
+    saving change.
     """
     shown = now.replace(tzinfo=None)
     repeated = _offset(now, fold=0) - _offset(now, fold=1)
     if not repeated:
         return _first_shown(fields, shown, now.tzinfo, 0, minute)
-    # Clocks that are set back show some times twice: search both passes, and take the first match.
+    # When clocks are set back, some local times occur twice. Search both occurrences, and take the
+    # earlier match.
     passes = (_first_shown(fields, shown - repeated, now.tzinfo, fold, minute) for fold in (0, 1))
     return min((each for each in passes if each is not None), default=None)
 
@@ -144,9 +146,10 @@ def _offset(moment: datetime, *, fold: int) -> timedelta:
 def _first_shown(
     fields: str, after: datetime, zone: tzinfo | None, fold: int, minute: int
 ) -> int | None:
-    """The first minute after *minute* at which clocks show a matching time later than *after*."""
+    """The first minute after *minute* whose local time matches *fields* and is past *after*."""
     for shown in CronSim(fields, after):
-        if shown.year > after.year + _YEARS_MAX:  # If clocks skip every match, stop here.
+        # Give up if every match is a local time that a clock change skips.
+        if shown.year > after.year + _YEARS_MAX:
             break
         moment = shown.replace(tzinfo=zone, fold=fold)
         following = int(moment.timestamp()) // 60
@@ -157,7 +160,7 @@ def _first_shown(
 
 
 def _distinct(found: Iterator[int]) -> Iterator[int]:
-    """Each moment once, even if several expressions match it."""
+    """Yield each due time once, even if several cron expressions match it."""
     newest = None
     for moment_ms in found:
         if moment_ms != newest:

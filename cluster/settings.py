@@ -13,7 +13,8 @@ from quorate.cluster.transport.auth import TlsFiles
 LOG_BYTES = 64 * 1024 * 1024
 BACKLOG_COMMANDS = 20_000
 BACKLOG_BYTES = 64 * 1024 * 1024
-SNAPSHOT_ENTRIES = 50_000  # A restart applies them in seconds. ZooKeeper's default is 100,000.
+# A restarting node replays this many entries within seconds. ZooKeeper's default is 100,000.
+SNAPSHOT_ENTRIES = 50_000
 TAIL_BYTES = 16 * 1024 * 1024
 TAIL_ENTRIES = 10_000
 UPGRADE_SECONDS = 3_600.0
@@ -32,9 +33,10 @@ class ReplicaSettings:
     secret: bytes | None = None  # The cluster's shared secret, for authentication between members.
     tls: TlsFiles | None = None  # The certificates with which members prove who they are.
     lease_seconds: float = 15.0
-    election_seconds: float = ELECTION_SECONDS  # The other Raft timeouts are proportional to it.
-    newest_version: int = NEWEST_VERSION  # The newest state machine rules that this node supports.
-    # How long all members must support newer rules before the cluster switches to them.
+    election_seconds: float = ELECTION_SECONDS  # The other Raft timeouts scale with this value.
+    # The newest state machine version that this node supports.
+    newest_version: int = NEWEST_VERSION
+    # How long all members must support a newer state machine version before the cluster uses it.
     upgrade_after_seconds: float = UPGRADE_SECONDS
     # The memory quota for tasks, which takes effect when this node becomes the leader. None keeps
     # the current quota.

@@ -28,7 +28,7 @@ class Traffic(StrEnum):
     __hash__ = str.__hash__  # Faster in lookups than `Enum.__hash__`, which is a Python function.
 
 
-# How many quarters of the limit must be in use before requests of each class are refused.
+# For each traffic class, the backlog size at which requests are refused, in quarters of the limit.
 _QUARTERS: Mapping[Traffic, int] = MappingProxyType(
     {Traffic.SUBMISSION: 2, Traffic.READ: 3, Traffic.UPKEEP: 4}
 )
@@ -69,12 +69,12 @@ class Backlog:
             )
 
     def add(self, commands: int, bytes_: int) -> None:
-        """Count commands that start."""
+        """Add newly started commands to the backlog."""
         self._commands += commands
         self._bytes += bytes_
 
     def remove(self, commands: int, bytes_: int) -> None:
-        """Subtract commands that ended."""
+        """Remove finished commands from the backlog."""
         self._commands -= commands
         self._bytes -= bytes_
 
@@ -84,7 +84,7 @@ class Backlog:
 
     @contextmanager
     def one_more(self) -> Iterator[None]:
-        """Count a read while it waits."""
+        """Count one waiting read in the backlog for the duration of the `with` block."""
         self.add(1, 0)
         try:
             yield

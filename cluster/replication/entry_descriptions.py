@@ -1,4 +1,4 @@
-"""Describes log entries for people, without the content of payloads and `meta`."""
+"""Describes log entries in human-readable form, without the content of payloads and `meta`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def describe(entry: LogEntry) -> dict[str, Any]:
 
 
 def _own(command: Command[Any]) -> Command[Any]:
-    """The command that a `Signed` command contains; any other command itself."""
+    """Unwrap a `Signed` command. Return any other command unchanged."""
     return command.command if isinstance(command, Signed) else command
 
 

@@ -27,8 +27,8 @@ KEPT_EVENTS_MAX = 100_000
 class From(Enum):
     """Where a reader without a position starts."""
 
-    NOW = "now"  # At the first event that this node applies after the call.
-    OLDEST = "oldest"  # At the oldest event that the state keeps.
+    NOW = "now"  # Start at the first event that this node applies after the call.
+    OLDEST = "oldest"  # Start at the oldest event that the state machine still stores.
 
 
 class History:
@@ -38,7 +38,7 @@ class History:
         self._entries: deque[tuple[Event, ...]] = deque()
         self._events = 0
         self._dropped = newest  # The position of the newest event that is no longer kept.
-        self.first = 0  # The number of the oldest group.
+        self.first = 0  # The sequence number of the oldest stored group of events.
 
     @property
     def end(self) -> int:
@@ -54,7 +54,10 @@ class History:
         return self._entries[number - self.first]
 
     def groups(self, number: int, last: int) -> list[tuple[Event, ...]]:
-        """The kept groups from *number* on that begin no later than at the log index *last*."""
+        """Return the event groups from group *number* up to the log index *last*.
+
+        The final group may extend beyond *last*.
+        """
         entries = islice(self._entries, number - self.first, None)
         return list(takewhile(lambda events: events[0].index <= last, entries))
 
@@ -69,8 +72,8 @@ class History:
             self._dropped = gone[-1].position
 
     def restart(self, newest: Position) -> None:
-        """Drop all events and continue after *newest*, as this node lacks some earlier events."""
-        self.first = self.end + 1  # All readers expect a lower number, so they notice the gap.
+        """Drop all events and resume after *newest*. Used when this node has skipped events."""
+        self.first = self.end + 1  # Skip a group number, so that every reader detects the gap.
         self._entries.clear()
         self._events = 0
         self._dropped = newest
@@ -223,7 +226,7 @@ class Watches:
         return watch
 
     def of_entries(self, first: int, last: int) -> Happened:
-        """Return the events of the log entries *first* to *last*, as far as they are kept.
+        """Return the events of the log entries *first* to *last* that are still stored.
 
         The groups may contain events of other entries too.
         """
@@ -242,9 +245,10 @@ class Watches:
         if not events:
             return
         self._history.add(events)
-        newest = events[-1][:2]  # Its position, as a plain tuple.
+        newest = events[-1][:2]  # The last event's position, as a plain tuple.
         for watch in self._open:
-            if newest > watch.start:  # A reader from another node may be ahead of this node.
+            # A reader that reconnected from another node may have seen these events already.
+            if newest > watch.start:
                 watch.wake()
 
     def jumped(self) -> None:

@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.machine import Deadline, StateMachine
 logger = logging.getLogger(__name__)
 
 NOBODY = ""  # The origin of commands that the leader itself proposes.
-HEARTBEATS_PER_LEASE = 3  # A session survives two lost heartbeats.
+HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartbeats.
 COMMITTED_REMEMBERED_MAX = 10_000  # How many commit times are kept, in about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
 
@@ -44,7 +44,7 @@ class Handed(NamedTuple):
 
 
 class Leading:
-    """The work that this node does while it is the leader. On a follower, nothing happens."""
+    """Accepts and appends commands while this node is the leader. Idle on a follower."""
 
     def __init__(
         self,
@@ -74,9 +74,10 @@ class Leading:
         # The newest entries that this leader committed, and how many seconds each took.
         self._committed: deque[tuple[int, float]] = deque(maxlen=COMMITTED_REMEMBERED_MAX)
         self._held: list[Handed] = []  # Parcels that arrived before this leader was ready.
-        self._taken: dict[str, int] = {}  # Origin -> the newest parcel accepted in `_taken_term`.
+        # For each sending process, the number of the last parcel accepted in `_taken_term`.
+        self._taken: dict[str, int] = {}
         self._taken_term = 0
-        # Up to this term, an earlier process of this node may have accepted parcels.
+        # Before it restarted, this node may have accepted parcels in any term up to this one.
         self._started_term = driver.engine.term
         self._begun_term = 0
         self._clock_base_ms = 0
@@ -136,7 +137,7 @@ class Leading:
         self._intake.append((origin, number, commands))
 
     def take(self, handed: Handed) -> None:
-        """Accept, hold or refuse a parcel from another node.
+        """Accept, defer or refuse a parcel (a batch of commands) from another node.
 
         If this node may have accepted the parcel before, it sends no reply: the sender learns from
         the log whether the parcel was committed.
@@ -156,7 +157,7 @@ class Leading:
             if self._is_certainly_not_taken(handed):
                 self._refuse(handed)
         elif self._was_taken(handed):
-            return  # This is a second copy, sent over a new connection: the first one counts.
+            return  # Ignore a duplicate that was resent over a new connection.
         elif not engine.is_serving:
             self._held.append(handed)
         elif self._is_too_much(commands):
@@ -169,7 +170,7 @@ class Leading:
             self._dispatch()
 
     def append_entries(self) -> None:
-        """Append the accepted commands to the log, with both times."""
+        """Append the accepted commands to the log, stamped with cluster time and wall time."""
         while self._intake:
             size = commands = count = 0
             for _, _, packed in self._intake:
@@ -272,8 +273,8 @@ class Leading:
     def _is_certainly_not_taken(self, handed: Handed) -> bool:
         """Whether this node has certainly not accepted the parcel.
 
-        This node does not know what it accepted before its last start, or in any term before the
-        newest term in which it led.
+        This node remembers accepted parcels only for the last term in which it was the leader, and
+        forgets them when it restarts.
         """
         if handed.term == self._taken_term:
             return not self._was_taken(handed)

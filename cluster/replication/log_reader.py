@@ -1,4 +1,4 @@
-"""Pages of the applied log for people: decoded entries, without payloads and secrets.
+"""Human-readable pages of the applied log: decoded entries, without payloads and secrets.
 
 `cut_out` is fast and runs on the event loop. Decoding a page is slow and can run on any thread.
 """
@@ -19,11 +19,11 @@ from quorate.cluster.replication.entry_descriptions import describe
 from quorate.cluster.replication.event_stream import Happened
 from quorate.cluster.state_machine.events import Event
 
-ENTRIES_MAX = 1_000  # The limit for a page.
-BYTES_MAX = 4 * 1024 * 1024  # The limit for a page, unless its first entry is larger.
-# The limit for a page. Each task of a submission counts as one command, and so does each event.
+ENTRIES_MAX = 1_000  # The maximum number of entries on a page.
+BYTES_MAX = 4 * 1024 * 1024  # The maximum page size, unless the first entry alone is larger.
+# The maximum number of commands on a page. Each submitted task and each event counts as a command.
 COMMANDS_MAX = 2_000
-EVENTS_MAX = 1_000  # The limit for one entry.
+EVENTS_MAX = 1_000  # The maximum number of events shown for one entry.
 
 
 class EntryView(NamedTuple):
@@ -99,13 +99,13 @@ def cut_out(
     applied_index: int,
     calendar_offset_ms: int = 0,
 ) -> RawPage:
-    """Return the applied entries from *from_index* on; without it, the newest ones.
+    """Return applied entries starting at *from_index*, or the newest ones if it is None.
 
     With *before_index*, only entries before this index are returned.
 
     Raises:
-        EntriesGone: the log no longer has the entry *from_index* or, without it, the last entry
-            before *before_index*.
+        EntriesGone: the log no longer has the entry *from_index*. If *from_index* is None, the
+            missing entry is the last one before *before_index*.
     """
     limit = min(limit, ENTRIES_MAX)
     first, last = _span(log, applied_index)

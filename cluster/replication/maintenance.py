@@ -1,6 +1,7 @@
-"""What the leader decides by itself: suspending workers, correcting the clock, upgrading the rules.
+"""Leader maintenance: suspends workers, corrects the clock and raises the state machine version.
 
-It compares the connections and clocks with the state and proposes one command at a time.
+The leader compares the members' connections and clocks with the replicated state, and proposes one
+command at a time.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leader
 
 
 class Maintenance:
-    """The leader's regular checks. On a follower, nothing happens."""
+    """The leader's periodic checks. They do not run on a follower."""
 
     def __init__(
         self,
@@ -46,13 +47,13 @@ class Maintenance:
         self._membership_changes = membership_changes
         self._upgrade = upgrade
         self._loop = asyncio.get_running_loop()
-        self._heard: dict[str, float] = {}  # When each node was last heard, by the loop's clock.
+        self._heard: dict[str, float] = {}  # The event-loop time of each node's last message.
         self._began = 0.0
         self._looks_next = 0.0
         self._transfers_next = 0.0
 
     def begin(self) -> None:
-        """Start leading, and treat nodes that are not connected as if they were heard just now."""
+        """On becoming leader, restart the silence timeout of every disconnected node."""
         self._heard.clear()
         self._began = self._looks_next = self._loop.time()
 

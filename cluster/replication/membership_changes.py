@@ -48,7 +48,7 @@ class MembershipChanges:
         self._loop = asyncio.get_running_loop()
         self._moved = asyncio.Event()
         self._is_busy = False
-        # The new node that is catching up. None if there is none, or if it is to be removed again.
+        # The new node that is catching up. None if there is none, or if its removal was requested.
         self._adding: str | None = None
         self._requests = 0
         # Unanswered requests to the leader by number, each with the leader's id.
@@ -223,14 +223,14 @@ class MembershipChanges:
                 return
 
     async def _switch_rules(self) -> None:
-        """Switch to the newest rules, which all members must support."""
+        """Switch to the newest state machine version, which all members must support."""
         version = self._upgrade.ask()
         await self._until(lambda: self._machine.version >= version or not self._engine.is_serving)
         if self._machine.version < version:
             raise OutcomeUnknown("the leader changed before the cluster was upgraded")
 
     async def _alone(self, change: Coroutine[Any, Any, None]) -> None:
-        """Run *change*, or refuse it if another one is in progress (D3)."""
+        """Run *change*, or refuse it if another one is in progress (see D3 in `docs/raft.md`)."""
         if self._is_busy:
             change.close()
             raise ChangeRefused("another membership change is in progress; wait until it is done")

@@ -35,7 +35,8 @@ from quorate.cluster.transport.connection import PeerConnection
 
 PARCEL_COMMANDS_MAX: Final = 1_000
 PARCEL_BYTES_MAX: Final = 1024 * 1024
-_REFUSED_SECONDS: Final = 0.05  # The pause after a refusal, in which a new leader gets ready.
+# How long to wait before resending refused commands, to give a new leader time to get ready.
+_REFUSED_SECONDS: Final = 0.05
 _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
 
 
@@ -58,7 +59,7 @@ class Proposal:
 
 
 class Parcel:
-    """Commands that were sent to the leader of *term*, as parcel *number*."""
+    """A numbered batch of commands that was sent to the leader of *term*."""
 
     __slots__ = ("commands", "number", "proposals", "term", "traffic")
 
@@ -77,7 +78,7 @@ class Proposals:
         self.origin = origin  # Identifies this process in log entries.
         self._driver = driver
         self._engine = driver.engine
-        self._backlog = backlog  # Counts each proposal from `add` until its end.
+        self._backlog = backlog  # Counts each proposal from `add` until it commits or fails.
         self._leading = leading
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
@@ -129,7 +130,7 @@ class Proposals:
             self._loop.call_soon(self._dispatch)
 
     def leader_changed(self) -> None:
-        """Repeat the parcels that may have been lost with the previous connection.
+        """Resend the parcels that may have been lost when the previous connection broke.
 
         They are never sent twice on one connection: both copies would arrive, and the leader might
         refuse the first and accept the second.
@@ -158,7 +159,7 @@ class Proposals:
             self._driver.turn()
 
     def _take_parcels(self) -> list[Parcel]:
-        """Put all waiting proposals into parcels for the current leader."""
+        """Group all waiting proposals into parcels (batches) for the current leader."""
         parcels = []
         for traffic, waiting in self._waiting.items():
             while waiting:
@@ -185,7 +186,7 @@ class Proposals:
     # Outcomes.
 
     def committed(self, number: int, replies: Sequence[Any], index: int, term: int) -> None:
-        """Return the replies to the parcel that was in the entry at *index*."""
+        """Deliver *replies* to the callers whose commands were committed in parcel *number*."""
         parcel = self._sent.pop(number, None)
         if parcel is None:
             return
@@ -204,7 +205,7 @@ class Proposals:
             case ["propose", int(term), str(origin), int(number), list(commands)]:
                 self._leading.take(Handed(peer, term, origin, number, commands))
             case ["refuse", str(origin), int(), bool()] if origin != self.origin:
-                pass  # The refusal is for an earlier process of this node.
+                pass  # The refused commands were sent before this node restarted.
             case ["refuse", str(), int(number), True]:
                 self._shed(number)
             case ["refuse", str(), int(number), False]:
@@ -215,7 +216,7 @@ class Proposals:
                 raise WireError(f"invalid parcel: {content!r:.80}")
 
     def refused(self, number: int) -> None:
-        """Queue the commands of a parcel again: the leader certainly did not append them."""
+        """Requeue the commands of a parcel that the leader is known not to have appended."""
         parcel = self._sent.pop(number, None)
         if parcel is not None:
             self._waiting[parcel.traffic][:0] = parcel.proposals
@@ -276,7 +277,7 @@ class Proposals:
 
 
 def _fitting(proposals: list[Proposal]) -> int:
-    """How many of the first proposals fit into one parcel. The result is at least one."""
+    """How many proposals from the start of the list fit into one parcel; at least one."""
     size = 0
     for count, proposal in enumerate(proposals):
         size += len(proposal.packed)

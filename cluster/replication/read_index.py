@@ -30,10 +30,10 @@ class AppliedWaiters:
         # A heap, in which the caller with the lowest index comes first.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._given_up = 0  # How many entries of `_waiting` were cancelled.
-        self._waits = 0  # Numbers the waiters, so that those for the same index stay in order.
+        self._waits = 0  # A sequence number that keeps waiters for the same index in order.
 
     async def wait(self, index: int, deadline: float) -> None:
-        """Wait for this node to apply *index*, but not past *deadline* by the loop's clock.
+        """Wait until this node has applied *index*. *deadline* is in event-loop time.
 
         Raises:
             NotCaughtUp: the deadline passed.
@@ -77,8 +77,8 @@ class AppliedWaiters:
             self._waiting = still
 
 
-# The limit for unanswered requests from one peer. With one request, a peer asks for all reads that
-# are waiting there.
+# The limit for unanswered requests from one peer. One request covers all reads that are waiting on
+# that peer.
 PEER_REQUESTS_MAX = 20_000
 
 
@@ -99,7 +99,7 @@ class _Round(NamedTuple):
 
 
 class ReadIndex:
-    """Finds the log index that must be applied before a read is answered, also for followers."""
+    """Finds the log index that a leader or follower must apply before it answers a read."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -149,7 +149,7 @@ class ReadIndex:
                 raise WireError(f"invalid read request: {content!r:.80}")
 
     def leader_changed(self) -> None:
-        """Ask again: the leader, its term or the connection to it has changed."""
+        """Retry pending reads after the leader, its term or the connection to it changed."""
         asked = list(self._asked.values())
         self._asked.clear()
         if self._round is not None:
@@ -170,7 +170,10 @@ class ReadIndex:
             readers[:] = [reader for reader in readers if not _is_of(peer, reader)]
 
     def advance(self) -> None:
-        """Finish a confirmed round, then start one for the waiting reads, or ask the leader."""
+        """Finish the heartbeat round if a majority has answered, then handle waiting reads.
+
+        For these reads, the leader starts a new round, and a follower asks the leader.
+        """
         engine = self._driver.engine
         self._end_round()
         if not self._waiting:
@@ -187,7 +190,8 @@ class ReadIndex:
         self._waiting[reader] = None
         if not self._is_due:
             self._is_due = True
-            self._loop.call_soon(self._advance)  # One round then serves all reads of this turn.
+            # Defer the call, so that all reads in this loop iteration share one heartbeat round.
+            self._loop.call_soon(self._advance)
 
     def _advance(self) -> None:
         self._is_due = False

@@ -24,20 +24,21 @@ from quorate.cluster.state_machine.schedules.records import MOMENTS_MIN, Schedul
 
 logger = logging.getLogger(__name__)
 
-# Moments are planned this far ahead. If there are fewer than `MOMENTS_MIN`, more are planned.
+# Due times are computed this far in advance, or further if needed to get `MOMENTS_MIN` of them.
 AHEAD_MS = 60_000
-MOMENTS_MAX = 60  # The most moments of one schedule that are planned ahead.
+MOMENTS_MAX = 60  # The maximum number of future due times that are planned for a schedule.
 _SCHEDULES_MAX = 200  # How many schedules are planned at the same time, and in one command.
-_STEP_SECONDS = 0.005  # The length of a step, and of the pause after it.
-# How many schedules a step compares with this host's time zone data, if it has nothing else to do.
+_STEP_SECONDS = 0.005  # How long the planner works at a time, and how long it then pauses.
+# How many schedules an otherwise idle planner step rechecks against this host's time zone data.
 _COMPARED_MAX = 10
 
-_Version = tuple[int, int]  # A schedule's number, and the time up to which its moments are done.
-_Work = Iterator[Plan | None]  # Yields None after each moment, and the plan at the end.
+# A schedule's number, and the time up to which its due times have been processed.
+_Version = tuple[int, int]
+_Work = Iterator[Plan | None]  # Yields None after computing each due time, then the finished plan.
 
 
 class SchedulePlanner:
-    """The leader's work for schedules. On a follower, nothing happens."""
+    """Computes the due times of schedules. Runs only on the leader."""
 
     def __init__(self, machine: StateMachine, *, leading: Leading, clock: MajorityClock) -> None:
         self._machine = machine
@@ -48,7 +49,8 @@ class SchedulePlanner:
         self._working: dict[_Version, _Work] = {}
         self._plans: dict[_Version, Plan] = {}  # Finished plans that are not proposed yet.
         self._failed: set[_Version] = set()  # Schedules whose error was logged since `begin`.
-        # The schedule after which the comparison continues; None: all were compared.
+        # The last schedule that was rechecked against this host's time zone data. None once all
+        # schedules have been rechecked.
         self._compares_next: ScheduleKey | None = None
 
     def begin(self) -> None:
@@ -56,7 +58,7 @@ class SchedulePlanner:
         self._compares_next = ("", "")
 
     def look(self) -> None:
-        """As the leader, start a step if there is anything to do. Called often."""
+        """On the leader, schedule a planning step if there is work to do. Called often."""
         if self._next_step is not None or self._leading.is_own_open:
             return
         is_any = self._working or self._plans or self._machine.unplanned_schedules
@@ -75,7 +77,8 @@ class SchedulePlanner:
 
     def _step(self) -> None:
         self._next_step = None
-        if not self._leading.is_own_open:  # A command in progress may contain plans already.
+        # Wait for the leader's pending command, because it may already contain plans.
+        if not self._leading.is_own_open:
             self._begin_work()
         until = self._loop.time() + _STEP_SECONDS
         while self._working and self._loop.time() <= until:
@@ -102,7 +105,7 @@ class SchedulePlanner:
             self._working[schedule.number, schedule.after_ms] = work
 
     def _advance(self, version: _Version, work: _Work, until: float) -> None:
-        """Compute moments of one schedule until it is done or the time is over."""
+        """Compute due times for one schedule, stopping early at the deadline *until*."""
         try:
             for plan in work:
                 if plan is not None:
@@ -120,7 +123,7 @@ class SchedulePlanner:
 
 
 def _named(schedule: Unplanned, work: _Work) -> _Work:
-    """Do *work*, and name the schedule if that fails."""
+    """Run *work*, and add the schedule's name to any `ValueError` that it raises."""
     try:
         yield from work
     except ValueError as error:
@@ -128,7 +131,7 @@ def _named(schedule: Unplanned, work: _Work) -> _Work:
 
 
 def _plan(schedule: Unplanned, now_ms: int) -> _Work:
-    """Compute the next moments. Keep only as many late moments as `catch_up` allows."""
+    """Compute the next due times. Keep only as many overdue ones as `catch_up` allows."""
     late_ms = now_ms - ON_TIME_MS - schedule.jitter_ms
     late_max = CAUGHT_UP_MAX[schedule.catch_up]
     found = deque(schedule.moments)
@@ -152,7 +155,10 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
 
 
 def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
-    """The moments of an interval schedule between two times. Listing them could take minutes."""
+    """The due times of an interval schedule between *after_ms* and *until_ms*.
+
+    The result is a `range`, because building a list could take minutes.
+    """
     if timing.every_ms is None:
         return range(0)
     if timing.ends_at_ms is not None:
@@ -162,7 +168,7 @@ def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
 
 
 def _compare(schedule: Unplanned, now_ms: int) -> _Work:
-    """Plan a schedule again if its moments differ from those that this host computes."""
+    """Replan a schedule if its stored due times differ from those that this host computes."""
     for plan in _plan(schedule._replace(moments=()), now_ms):
         known = schedule.moments[: len(plan.moments)] if plan is not None else ()
         if plan is None or plan.moments[: len(known)] != known:

@@ -57,13 +57,14 @@ class ClusterStatus:
     commit_index: int
     applied_index: int
     members: tuple[MemberStatus, ...]
-    has_quorum: bool  # Whether this node leads a majority, or has heard its leader recently.
+    # Whether this node recently heard from its leader or, if it is the leader, from a majority.
+    has_quorum: bool
     state_hash: str
     cluster_time_ms: int
     version: str
-    rules_version: int  # The version of the state machine's rules in use.
-    is_upgrade_pending: bool  # Whether this node supports newer rules.
-    clock_error_seconds: float  # This host's clock minus the clocks of a majority.
+    rules_version: int  # The state machine version that the cluster uses.
+    is_upgrade_pending: bool  # Whether this node supports a version above `rules_version`.
+    clock_error_seconds: float  # How far this host's clock is ahead of the majority's time.
     staleness_seconds: float = field(default=float("inf"))
     uptime_seconds: float = 0.0  # How long ago this node started.
 
@@ -89,7 +90,7 @@ class View:
         self._loop = asyncio.get_running_loop()
         self._started_at = self._loop.time()
         self._version = version("quorate")  # Cached, because it is read from a file.
-        self._applied_at = self._loop.time()  # When the newest entry with a time was applied.
+        self._applied_at = self._loop.time()  # When the last timestamped entry was applied.
 
     def entry_applied(self) -> None:
         """Record that cluster time has just changed."""
@@ -98,7 +99,8 @@ class View:
     def cluster_now_ms(self) -> int:
         """The current cluster time: the last entry's time, plus the time since it was applied.
 
-        The result stands still while no leader is heard, like cluster time itself.
+        Like cluster time itself, the result does not advance while this node has no contact with a
+        leader.
         """
         elapsed_seconds = self._loop.time() - self._applied_at - self.staleness_seconds()
         return self._machine.cluster_time_ms + round(max(0.0, elapsed_seconds) * 1000)
@@ -126,7 +128,7 @@ class View:
         )
 
     def staleness_seconds(self) -> float:
-        """The time since this node last heard the leader; 0 on the leader, infinity if never."""
+        """Seconds since this node heard from the leader; 0 on the leader, infinity if never."""
         return 0.0 if self._engine.is_leader else self._engine.leader_contact()
 
     def _role(self) -> Role:

@@ -1,9 +1,9 @@
-"""Decides when the cluster switches to the newest rules that every member supports.
+"""Decides when to switch to the newest state machine version that every member supports.
 
-A new cluster switches at once. After an upgrade of Quorate, the cluster keeps its old rules and
-file formats until an operator asks for the new ones, or until every member has supported them for
-an hour. Before that, any node can return to the previous version of Quorate. Every node measures
-the hour, so that it does not start again when the leader changes.
+A new cluster switches at once. After an upgrade of Quorate, the cluster keeps its old state machine
+version and file formats until an operator asks for the new ones, or until every member has
+supported them for an hour. Before that, any node can return to the previous version of Quorate.
+Every node runs this one-hour timer, so that a change of leader does not reset it.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ FIRST_VERSION = 1  # The version of a new cluster, before the first leader raise
 
 
 def check_version(machine: StateMachine, *, newest: int = NEWEST_VERSION) -> None:
-    """Check that this program supports the rules in use.
+    """Check that this program supports the state machine version that the cluster uses.
 
     Raises:
-        UnsupportedVersion: the cluster uses newer rules. The message says what to do.
+        UnsupportedVersion: the cluster uses a newer version. The message says what to do.
     """
     if machine.version > newest:
         raise UnsupportedVersion(
@@ -35,7 +35,7 @@ def check_version(machine: StateMachine, *, newest: int = NEWEST_VERSION) -> Non
 
 
 class Upgrade:
-    """Tracks which rules each member supports, and since when all members support newer rules."""
+    """Tracks each member's newest state machine version, and when an upgrade became possible."""
 
     def __init__(
         self, driver: Driver, machine: StateMachine, *, newest_version: int, after_seconds: float
@@ -51,7 +51,7 @@ class Upgrade:
         self._looks_next = 0.0
 
     def look(self) -> None:
-        """Note which rules the connected members support. Called often, on every node."""
+        """Record each connected member's newest supported version. Called often, on all nodes."""
         now = self._loop.time()
         if now >= self._looks_next:
             self._looks_next = now + _LOOK_SECONDS
@@ -68,10 +68,10 @@ class Upgrade:
             self._possible_since = now
 
     def ask(self) -> int:
-        """As the leader, upgrade as soon as possible; returns the version to expect.
+        """On the leader, request an upgrade as soon as possible. Return the target version.
 
         Raises:
-            ChangeRefused: a member does not support the newest rules or cannot be reached.
+            ChangeRefused: a member does not support the newest version or cannot be reached.
         """
         self._look(self._loop.time())
         for member in self._driver.engine.configuration.members:
@@ -84,7 +84,7 @@ class Upgrade:
         return self._newest
 
     def check_program(self, node_id: str) -> None:
-        """Check that a connected member supports the newest rules.
+        """Check that a connected member supports the newest state machine version.
 
         Raises:
             ChangeRefused: it runs an older version.
@@ -97,7 +97,7 @@ class Upgrade:
             )
 
     def decision(self) -> RaiseVersion | None:
-        """As the leader, return the command that switches to newer rules, if the time has come."""
+        """On the leader, return the `RaiseVersion` command if an upgrade is due."""
         version = self._possible_version()
         members = self._driver.engine.configuration.members
         if version <= self._machine.version or not self._is_due():

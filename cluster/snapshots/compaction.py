@@ -37,10 +37,11 @@ logger = logging.getLogger(__name__)
 # Large snapshots are taken less often. Before the next snapshot, the log must grow by this share of
 # the size of the last snapshot.
 LOG_GROWTH = 0.5
-# Alternatively, the log must grow by one entry for each `BYTES_AN_ENTRY` bytes of the last
-# snapshot.
+# The entry limit also scales with the last snapshot. It is at least the snapshot's size divided by
+# this number.
 BYTES_AN_ENTRY = 1_000
-# A node stops waiting for its turn when the log has grown by this multiple of its limit.
+# Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
+# has grown by this multiple of the snapshot threshold.
 OVERDUE_GROWTH = 2
 
 
@@ -66,7 +67,8 @@ class Snapshots:
         self._log = driver.engine.log
         self._machine = machine
         self._log_thread = log_thread
-        self._thread = host.open_log_thread()  # Not the log's own thread, which must never wait.
+        # Snapshots get their own I/O thread, so that they never block the log's thread.
+        self._thread = host.open_log_thread()
         self._on_installed = on_installed
         self._loop = asyncio.get_running_loop()
         self._taken_at_bytes = 0
@@ -126,9 +128,10 @@ class Snapshots:
         return self._taking
 
     def _growth(self) -> float:
-        """How much the log has grown since the last snapshot began. Above 1, the next one is due.
+        """Log growth since the last snapshot began, as a fraction of the snapshot threshold.
 
-        The limit in bytes bounds disk use, the limit in entries bounds the duration of a restart.
+        Above 1, the next snapshot is due. The byte threshold limits disk use, and the entry
+        threshold limits restart time.
         """
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
@@ -151,7 +154,7 @@ class Snapshots:
     async def _take(self) -> None:
         index = self._engine.applied_index
         term = self._log.term_at(index)
-        assert term is not None, "the last applied entry is in the log"
+        assert term is not None, "the last applied entry must be in the log"
         name = file.name_of(index, term)
         if name not in file.names(self._storage):
             place = Place(index, term, self._engine.configuration_at(index))
@@ -186,9 +189,10 @@ class Snapshots:
                 self._run(self._drop_older())
 
     async def _name_since(self, index: int) -> str:
-        """The newest snapshot. If it lacks the entry *index*, a new one is taken first."""
+        """Return the newest snapshot's name, first taking one if none covers entry *index*."""
         if self._newest_index() < index and self._is_taking():
-            await asyncio.shield(self.take())  # This snapshot may lack the entry.
+            # Finish the snapshot in progress, which may have started before entry *index*.
+            await asyncio.shield(self.take())
         if self._newest_index() < index:
             self._error = None
             await asyncio.shield(self.take())
@@ -233,18 +237,18 @@ class Snapshots:
         self._sender.send(peer)
 
     def peer_disconnected(self, peer: str) -> None:
-        """Cancel transfers to and from *peer*, and its turn."""
+        """Cancel transfers to and from *peer*, and stop waiting for it to write a snapshot."""
         self._turns.peer_disconnected(peer)
         self._sender.peer_disconnected(peer)
         self._receiver.peer_disconnected(peer)
 
     def leader_changed(self) -> None:
-        """Cancel a transfer from a former leader, and the turns that it gave out."""
+        """Cancel a transfer from the former leader, and reset whose turn it is to snapshot."""
         self._turns.leader_changed()
         self._receiver.leader_changed()
 
     def message(self, peer: str, content: Any) -> None:
-        """Process a message about a transfer or a turn.
+        """Process a message about a snapshot transfer, or about which node may snapshot next.
 
         Raises:
             WireError: it is invalid.

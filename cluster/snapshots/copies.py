@@ -1,7 +1,7 @@
 """Backups: reads a snapshot as a backup, and writes a backup to a file.
 
-Each part is checked when it is read and again when it is written. A file gets its name only when it
-is complete and durable.
+Each part is checked when it is read and again when it is written. A file is renamed to its final
+name only when it is complete and durable.
 """
 
 from __future__ import annotations
@@ -51,7 +51,9 @@ class SnapshotCopy:
 
 
 async def save(parts: AsyncIterator[bytes], path: Path) -> int:
-    """Write a backup to the file *path*, and return its size. An older file is replaced at the end.
+    """Write a backup to the file *path*, and return its size.
+
+    An existing file is replaced only once the backup is complete.
 
     Raises:
         StorageDamaged: the backup is damaged or incomplete.

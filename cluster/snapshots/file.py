@@ -24,7 +24,7 @@ MAGIC = b"QSN1"
 _FRAME = struct.Struct("<II")  # The length of the content in bytes, and its CRC.
 END = _FRAME.pack(0, 0x514E4453)  # Not all zeros, because unwritten parts of a file are zeros.
 READ_BYTES = 1024 * 1024
-_CONTENT_BYTES_MAX = 64 * 1024 * 1024  # The most that fits into a message between nodes.
+_CONTENT_BYTES_MAX = 64 * 1024 * 1024  # The maximum size of a message between nodes.
 _SUFFIX = ".snapshot"
 
 
@@ -115,7 +115,7 @@ def read_contents(storage: Storage, name: str) -> Iterator[bytes]:
 
 
 class FrameDamaged(ValueError):
-    """The bytes are not those of a whole snapshot file. The message says where and why."""
+    """The snapshot file is corrupt or incomplete. The message says where and why."""
 
 
 class FrameReader:
@@ -143,7 +143,7 @@ class FrameReader:
                 self._skip(_FRAME.size)
                 break
             if not 0 < length <= _CONTENT_BYTES_MAX:
-                raise self._damaged("the header of a frame is wrong")
+                raise self._damaged("invalid frame header")
             if len(rest) < _FRAME.size + length:
                 return
             content = bytes(rest[_FRAME.size : _FRAME.size + length])

@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 from quorate.cluster.errors import StorageError
 
-PACED_SHARE = 0.25  # The share of one processor core that a paced child uses.
+PACED_SHARE = 0.25  # The fraction of one CPU core that a throttled child process may use.
 UNPACED_SECONDS = 0.25  # A child may use this much processor time before it pauses.
 _NICENESS = 10
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
@@ -31,7 +31,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Pace:
-    """Slows a child down, until the parent needs the result.
+    """Throttles a child process until the parent needs the result.
 
     A low priority is not enough. Priorities do not apply between processes of different sessions or
     containers. The child also competes for caches and the disk, and copies each page of memory that
@@ -48,7 +48,7 @@ class Pace:
         self._is_urgent[0] = 1
 
     def pause(self) -> None:
-        """In the child: sleep if it has used more than its share. The parent never sleeps."""
+        """Sleep while the child process is over its CPU budget. Does nothing in the parent."""
         while self.is_ahead(time.process_time()):
             time.sleep(_POLL_SECONDS)
 
@@ -60,7 +60,7 @@ class Pace:
 
 
 async def run(work: Callable[[], None], *, what: str) -> None:
-    """Run *work* in a child process and wait for its end. If cancelled, kill the child.
+    """Run *work* in a child process and wait for it to exit. If cancelled, kill the child.
 
     Raises:
         StorageError: the child failed; the message names *what* it was writing.

@@ -47,7 +47,8 @@ class SnapshotReceiver:
         self._run = run  # Starts a background task.
         self._loop = asyncio.get_running_loop()
         self._transfer: _Transfer | None = None
-        self._paused_until = float("-inf")  # A time by the event loop's clock.
+        # When the pause after a failed transfer ends, in event-loop time.
+        self._paused_until = float("-inf")
 
     def peer_disconnected(self, peer: str) -> None:
         """Cancel a transfer from *peer*."""
@@ -94,7 +95,7 @@ class SnapshotReceiver:
         self._transfer.task = self._run(self._receive(self._transfer))
 
     def _queue(self, peer: str, number: int, count: int, frame: bytes | None) -> None:
-        """Queue a frame, or the end, if it is the next one of the current transfer."""
+        """Queue *frame* if the current transfer expects it next. None marks the end."""
         transfer = self._transfer
         if transfer is not None and transfer.expects(peer, number, count):
             transfer.queued += 1
@@ -154,7 +155,7 @@ class SnapshotReceiver:
         self._transfer = None
 
     def _stop_later(self, peer: str, number: int) -> None:
-        """Call `_stop` after the pause; until then *peer* starts no other transfer."""
+        """Call `_stop` at `_paused_until`, which keeps *peer* from retrying any earlier."""
         self._loop.call_at(self._paused_until, self._stop, peer, number)
 
     def _stop(self, peer: str, number: int) -> None:
@@ -186,6 +187,6 @@ class _Transfer:
             self.draft.discard()
 
     def expects(self, peer: str, number: int, count: int) -> bool:
-        """Whether this is the next frame, and not too many frames are still unanswered."""
+        """Whether this frame is next in sequence and within the flow-control window."""
         is_next = (self.peer, self.number, self.queued) == (peer, number, count)
         return is_next and self.queued - self.written < FLIGHT_FRAMES + 2

@@ -1,9 +1,9 @@
 """Makes the data directory of a new cluster from a backup.
 
 One node starts with this directory, and the others with empty ones. They form a new cluster as
-usual: until all of them have met, each vote needs all of them, and only the node with the restored
-data can become the leader. The backup names no members, so the new nodes may have other ids and
-addresses. The new cluster has a new cluster id, so it refuses nodes of the old cluster.
+usual. Until the cluster has formed, a candidate needs every node's vote, and only the node with the
+restored data can become the leader. The backup lists no members, so the new nodes may have other
+ids and addresses. The new cluster has a new cluster id, so it refuses nodes of the old cluster.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
-# The directory of a node that never ran may contain these, and so may a new disk.
+# A directory with only these entries counts as empty. They can exist on a new disk, or in the
+# directory of a node that never ran.
 _HARMLESS = frozenset({"lock", "lost+found"})
 
 
@@ -73,7 +74,8 @@ def _contents(path: Path) -> Iterator[bytes]:
 def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> None:
     """Write *backup* to the new data directory *data*, for a cluster with the id *cluster_id*.
 
-    *wall_ms* is the current time, from which log positions and lease tokens continue.
+    *wall_ms* is the current time. The new cluster's first log position and lease token are derived
+    from it.
 
     Raises:
         StorageError: the directory is not empty, or it cannot be written.
@@ -109,7 +111,7 @@ def _names(data: Path) -> list[str]:
 
 
 def _write(storage: Storage, machine: StateMachine, place: Place) -> None:
-    """Write all files. The identity is the last one, because a node does not start without it."""
+    """Write all files. The identity file comes last, because no node starts without it."""
     draft = storage.open_draft()
     try:
         for part in file.frames(file.contents(place, codec.dump_state_machine(machine))):

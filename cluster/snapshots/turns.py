@@ -1,8 +1,8 @@
-"""Lets the nodes write their snapshots one after another, so that a majority keeps its speed.
+"""Lets the nodes write snapshots one at a time, so that a majority always runs at full speed.
 
-Each node reports its stage to the leader. When no node is writing, the leader gives the turn to the
-node that has waited longest. The turns are not stored, and safety must not depend on them: after a
-change of leader, two nodes may write at once.
+Each node tells the leader whether it is idle, waiting or writing. When no node is writing, the
+leader lets the longest-waiting node start. This order is not persisted, and safety must not depend
+on it: after a change of leader, two nodes may write at once.
 """
 
 from __future__ import annotations
@@ -13,34 +13,34 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 
-TURNS_FROM = 3  # Nodes that do not support this version of the rules reject messages about turns.
+TURNS_FROM = 3  # The first state machine version with these messages. Older nodes reject them.
 
-# The stages of a node.
+# The stages that a node goes through to take a snapshot.
 IDLE = "idle"
 WAITING = "waiting"
 WRITING = "writing"
 
 
 class SnapshotTurns:
-    """Asks for this node's turn. On the leader, it also gives out the turns."""
+    """Asks the leader for permission to write a snapshot. On the leader, also grants it."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self._engine = driver.engine
         self.reported = IDLE
-        self.has_turn = False  # Whether this node was waiting, and may start now.
+        self.has_turn = False  # Whether this node may now start the snapshot it is waiting for.
         # On the leader: the nodes that are not idle, in the order of their reports.
         self._stages: dict[str, str] = {}
 
     def report(self, stage: str) -> None:
-        """Note this node's current stage. Called often; only changes are sent."""
+        """Report this node's snapshot stage to the leader if it has changed. Called often."""
         if stage != self.reported:
             self.reported = stage
             self.has_turn = False
             self._tell_leader(stage)
 
     def leader_changed(self) -> None:
-        """Forget all turns. The next `report` informs the new leader."""
+        """Forget which nodes are waiting or writing. The next `report` informs the new leader."""
         self._stages.clear()
         self.reported = IDLE
         self.has_turn = False

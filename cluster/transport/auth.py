@@ -1,7 +1,7 @@
-"""Authentication between nodes: a shared secret, or a TLS certificate that names the node.
+"""Authentication between nodes: a shared secret, or a TLS certificate with the node's id.
 
-The secret is never sent. With an HMAC over both greetings and its own role, each side proves that
-it knows the secret. Each greeting has a fresh nonce, so a proof can be neither replayed nor
+The secret is never sent. Each side proves that it knows the secret by sending an HMAC over both
+greetings and its own role. Each greeting has a fresh nonce, so a proof can be neither replayed nor
 reflected (RFC 2104; challenge and response as in SCRAM, RFC 5802).
 """
 
@@ -52,7 +52,7 @@ class Security:
         )
 
     def proof(self, side: bytes, dialler: bytes, acceptor: bytes) -> bytes:
-        """The proof that the *side* "dialler" or "acceptor" knows the secret."""
+        """Return the HMAC proving that *side* ("dialler" or "acceptor") knows the secret."""
         if self.secret is None:
             return b""
         content = b"".join(
@@ -87,7 +87,7 @@ class Security:
 def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Certificates name node ids, not hosts; they are checked after the greeting.
+    # Certificates contain node ids, not host names. The id is checked after the greeting.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_cert_chain(files.certificate, files.key)

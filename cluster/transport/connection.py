@@ -99,7 +99,8 @@ class PeerConnection(asyncio.Protocol):
         self.greeting: Greeting | None = None
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
-        self._is_refused = False  # If true, the peer was told why and must close the connection.
+        # Whether this node has sent the peer a refusal. The peer must then close the connection.
+        self._is_refused = False
         self._asker, self._asked_at = "", -math.inf  # See `ask`.
         self._owner = owner
         self._expects = expects  # The peer that this node dialled; None if the peer dialled.
@@ -109,7 +110,7 @@ class PeerConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._closed: asyncio.Future[None] = self._loop.create_future()
 
-    # For the owner.
+    # The connection's owner calls these methods.
 
     def write(self, frame: bytes) -> None:
         """Send *frame* after everything written before. Does nothing on a closed connection."""

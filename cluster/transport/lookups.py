@@ -38,7 +38,7 @@ class Lookups:
     def _ended(self, host: str, done: asyncio.Task[list[str]]) -> None:
         del self._running[host]
         if not done.cancelled():
-            done.exception()  # Otherwise, asyncio logs an error that nobody has read.
+            done.exception()  # Keeps asyncio from logging "exception was never retrieved".
 
 
 async def _look_up(host: str) -> list[str]:

@@ -31,8 +31,10 @@ REDIAL_SECONDS = 0.1
 # How long the node with the higher id waits for the node with the lower id to dial.
 PATIENCE_SECONDS = 1.0
 GREETING_SECONDS = 5.0  # The limit for a new peer's greeting, not including the TLS handshake.
-ANSWER_SECONDS = 0.5  # How long a process may take to answer when a second process uses its id.
-ASKED_SECONDS = 5.0  # After a question, the process is not asked again for this long.
+# If a second process connects with a peer's id, the first process must answer a liveness probe
+# within this time.
+ANSWER_SECONDS = 0.5
+ASKED_SECONDS = 5.0  # After a liveness probe, the process is not probed again for this long.
 STRANGERS_MAX = 256  # The limit for unauthenticated connections. Above it, the oldest is closed.
 
 
@@ -137,8 +139,8 @@ class Mesh:
     def is_needed(self, connection: PeerConnection) -> bool:
         """Keep only one of two connections to the same process.
 
-        The connection that the node with the lower id opened is kept. A second process with the
-        same id is rejected while the first one lives.
+        Keep the connection that was opened by the node with the lower id. A second process with the
+        same id is rejected while the first one is alive.
 
         Raises:
             WireError: the node with the higher id dialled, and there is a connection already.
@@ -160,10 +162,10 @@ class Mesh:
     def _resolve_conflict(self, older: PeerConnection, connection: PeerConnection) -> None:
         """Reject *connection*, whose process uses the same id as the process of *older*.
 
-        The older process is asked for an answer. If none comes, *older* is closed, and the new
-        process is accepted when it dials again, because it is the same node, restarted or moved. If
-        the older process answers, the new process is told to stop, because it may run on a copy of
-        the data directory.
+        This node pings the older process. Without an answer, it assumes that the peer has restarted
+        or moved: it closes *older*, and accepts the new process when it dials again. If the older
+        process answers, the new process is told to stop, because it may be running on a copy of the
+        data directory.
         """
         assert older.greeting is not None
         assert connection.greeting is not None
@@ -230,7 +232,8 @@ class Mesh:
     async def _keep_dialling(self, peer: str) -> None:
         is_lower = self._greeting.node_id < peer
         pause = REDIAL_SECONDS if is_lower else PATIENCE_SECONDS
-        # A node that just started should be connected soon, even if the peers dial an old address.
+        # Make the first attempt early, because the peers may be dialling an old address of this
+        # node.
         await asyncio.sleep(0 if is_lower else pause / 2)
         while True:
             while peer in self.connections:
@@ -250,8 +253,8 @@ class Mesh:
             async with asyncio.timeout(DIAL_TIMEOUT_SECONDS):
                 await self._connect(connection, peer, await self._lookups.find(host), port)
         except BaseException:
-            # The connection may be in use already, if the time limit ends at the moment when it is
-            # made. uvloop then closes the socket, but does not call `connection_lost`.
+            # The timeout can expire just after the connection was established and put to use.
+            # uvloop then closes the socket, but does not call `connection_lost`.
             connection.connection_lost(None)
             raise
         return connection

@@ -19,7 +19,7 @@ from quorate.cluster.errors import UnsupportedVersion, WireError
 
 WIRE_VERSION = 1
 FRAME_BYTES_MAX = 64 * 1024 * 1024
-GREETING_BYTES_MAX = 4 * 1024  # An unauthenticated peer cannot make this node use more memory.
+GREETING_BYTES_MAX = 4 * 1024  # Limits the memory that an unauthenticated peer can consume.
 _LENGTH = struct.Struct(">I")
 
 
@@ -48,7 +48,7 @@ class Greeting(NamedTuple):
     http: str
     # Unique for each connection; begins with a token that is new at each start of the process.
     nonce: str
-    # The newest state machine rules that the sender supports: see `state_machine/versions.py`.
+    # The newest state machine version that the sender supports: see `state_machine/versions.py`.
     machine_version: int
 
     @property
