@@ -89,7 +89,7 @@ class RegularBackups:
         await asyncio.to_thread(self._delete_oldest)
 
     def _look(self) -> None:
-        """Find the newest backup, which may be older than this process, and create the directory.
+        """Create the backup directory and find the newest backup, even from before a restart.
 
         Raises:
             StorageError: the folder cannot be created or read.

@@ -16,7 +16,7 @@ _FILES_MACOS = 10_240  # macOS accepts no higher soft limit, though its hard lim
 
 
 def connection_limit(*, files_each: int = 1) -> ConnectionLimit:
-    """The limit for this process, where each client takes *files_each* files."""
+    """Return the connection limit, given that each client needs *files_each* file descriptors."""
     files = raise_file_limit()
     by_files = max(files - FILES_RESERVED, files // 4) // files_each
     by_memory = memory_bytes() // MEMORY_PART // CONNECTION_BYTES

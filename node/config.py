@@ -21,7 +21,8 @@ from quorate.gateway.client.urls import is_host, is_url
 PORT_MAX = 65_535
 _PORT_DIGITS_MAX = 5
 SECRET_BYTES_MIN = 16
-_MARKS = (BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE)  # Written by Windows editors and PowerShell.
+# Byte-order marks, which Windows editors and PowerShell write at the start of a file.
+_MARKS = (BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE)
 
 _log = logging.getLogger(__name__)
 
@@ -113,7 +114,7 @@ def parse_hosts(text: str) -> frozenset[str]:
     """Parse `tasks.example.com,…` into names in lower case.
 
     Raises:
-        ConfigurationError: an entry is not a host name, but for example a URL.
+        ConfigurationError: an entry is not a plain host name (for example, it is a URL).
     """
     hosts = [host.lower().rstrip(".") for host in map(str.strip, text.split(",")) if host]
     for host in hosts:

@@ -71,7 +71,7 @@ class NodeSettings:
     allowed_hosts: frozenset[str] = frozenset()
     reports: Path | None = None  # The directory with the fault-injection reports to list.
     backups: BackupSettings | None = None  # None: this node makes no regular backups.
-    gate: Gate = field(default_factory=Gate)  # Has the tokens of callers.
+    gate: Gate = field(default_factory=Gate)  # Checks the access tokens of HTTP requests.
     tls: ServerTls | None = None  # For HTTPS.
 
 
@@ -110,7 +110,7 @@ async def _run(settings: NodeSettings) -> int:
 
 
 def _warn(settings: NodeSettings) -> None:
-    """Log what is not protected, or does not work, with these settings."""
+    """Warn about settings that leave the node unprotected or prevent a feature from working."""
     gate = settings.gate
     if gate.warning is not None:
         _log.warning("%s", gate.warning)

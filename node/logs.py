@@ -19,14 +19,14 @@ from datetime import UTC, datetime
 
 from quorate.gateway.tracing.active import current_ids
 
-# Addresses and numbers, which may differ between two errors with the same reason.
+# Matches addresses and numbers, which are ignored when deciding whether two errors are the same.
 _PLACES = re.compile(r"\S*:\d+\S*|\d+")
 
 LEVELS = ("debug", "info", "warning", "error")
 
 
 class LineFormatter(logging.Formatter):
-    """`2026-01-31T12:00:00.123Z INFO node1 cluster.raft leads term 4`."""
+    """Formats records like `2026-01-31T12:00:00.123Z INFO node1 cluster.raft leads term 4`."""
 
     def __init__(self, process_name: str) -> None:
         super().__init__()

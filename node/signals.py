@@ -74,10 +74,12 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
 
     def hang_up() -> None:
         _leave_terminal()
-        if not asked.is_set():  # The kernel and the shell may both send SIGHUP: count only one.
+        # The kernel and the shell may both send SIGHUP. Treat that as a single request to stop.
+        if not asked.is_set():
             ask()
 
-    if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # `nohup` sets SIG_IGN: keep it.
+    # If `nohup` has set SIGHUP to be ignored, leave it ignored.
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
         loop.add_signal_handler(signal.SIGHUP, hang_up)
     _keep_from_forks()
 
@@ -96,7 +98,7 @@ def _leave_terminal() -> None:
             os.close(nowhere)
 
 
-_ours: dict[signal.Signals, object] = {}  # The handlers that a forked process must not have.
+_ours: dict[signal.Signals, object] = {}  # Signal handlers that a forked child must reset.
 _masks = threading.local()  # Each thread has a signal mask, and several threads may fork at once.
 
 

@@ -21,7 +21,7 @@ from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 
 ENTRY_POINTS = "quorate.commands"  # Other packages, such as chaos, add commands to this group.
-# Summaries of the added commands, so that `quorate --help` need not import them.
+# Summaries of the commands from other packages, so that `quorate --help` need not import them.
 SUMMARIES = {
     "chaos": "Run fault-injection tests",
     "lab": "Run a cluster and inject faults by hand",
@@ -61,7 +61,7 @@ COMMANDS = {
     "keys": Home("events", "keys", "Count the stored records by kind"),
     "backup": Home("backup", "backup", "Save a copy of all data as a file"),
     "restore": Home("backup", "restore", "Make a node's data directory from a backup"),
-    "token": Home("access.token", "token", "Create tokens, which say who may do what"),
+    "token": Home("access.token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
 }
 

@@ -20,7 +20,7 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
         "--backup-dir",
         variable="QUORATE_BACKUP_DIR",
         type=click.Path(file_okay=False, path_type=Path),
-        help="Directory for regular backups; without it there are none.",
+        help="Directory for regular backups. If omitted, the node makes no regular backups.",
     )
     @option(
         "--backup-hours",

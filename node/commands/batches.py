@@ -15,11 +15,11 @@ from quorate.node.commands.records import Unreadable, json_records, rows_or_json
 BATCH_BYTES_MAX = 1 << 20  # The total size of a batch's tasks.
 
 Task = dict[str, Any]
-PlacedTask = tuple[str, Task]  # A task's place in the file, and the task.
+PlacedTask = tuple[str, Task]  # A task's location in the file (such as `line 3`), and the task.
 
 
 class Batch(NamedTuple):
-    """Tasks to submit in one request, and their places in the file."""
+    """Tasks to submit in one request, and where each one appears in the input file."""
 
     tasks: list[Task]
     places: list[str]

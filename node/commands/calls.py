@@ -57,7 +57,7 @@ def confirm(question: str) -> None:
     except click.Abort as abort:
         if not isinstance(abort.__context__, EOFError):
             raise
-        click.echo(err=True)  # End the line of the question.
+        click.echo(err=True)  # Print a newline after the unanswered prompt.
         raise click.UsageError(
             "cannot ask for confirmation, because standard input has ended: use --yes"
         ) from None
@@ -95,7 +95,7 @@ async def operated(
 
 
 def number_of_tasks(count: int) -> str:
-    """Return *count* with its noun."""
+    """Format *count* as `1 task` or `2 tasks`."""
     return "1 task" if count == 1 else f"{count:,} tasks"
 
 

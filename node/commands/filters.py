@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-_DATE = "TIME"  # As in RFC 3339, such as 2030-01-31T12:00:00Z, or only the day.
+_DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
 _STATUS = click.option("--status", help="Only tasks with this status, for example failed.")
 _OPTIONS = (
     click.option("--queue", help="Only tasks in this queue."),
@@ -27,7 +27,7 @@ _OPTIONS = (
     click.option("--text", help="Only tasks with this text in their data, result or error."),
     click.option(
         "--error",
-        help="Only tasks with this error. Quoted text and words with digits may differ.",
+        help="Only tasks with this error, ignoring quoted text and words that contain digits.",
     ),
     click.option(
         "--created-after",

@@ -45,7 +45,7 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
 @click.option("--per", type=click.Choice(["tenant"]), help="Give each tenant a separate limit.")
 @client_options
 def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **options: Any) -> int:
-    """Create or replace the limit NAME, for the tasks that name it."""
+    """Create or replace the limit NAME. It applies to tasks submitted with that limit."""
     add_burst(options, "rate", "burst")
 
     async def work(client: Client) -> int:
@@ -85,7 +85,7 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
 
 def add_burst(settings: Object, rate_name: str, burst_name: str) -> None:
-    """Move the value of the burst option into the rate."""
+    """Move the burst option from the top level of *settings* into the rate setting."""
     burst = settings.pop(burst_name, None)
     if burst is None:
         return

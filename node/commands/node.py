@@ -192,7 +192,7 @@ def _settings(
 
 
 def _members_with(node_id: str, members: str) -> dict[str, str]:
-    """The Raft addresses in *members*, which must include this node's."""
+    """Parse the Raft addresses in *members*, and check that *node_id* is listed."""
     raft_addresses = parse_members(members)
     if node_id not in raft_addresses:
         raise ConfigurationError(

@@ -15,7 +15,8 @@ DEFAULT_URL = "http://127.0.0.1:5000"
 MEMORY_BYTES_MIN = 1 << 20  # With less memory, a task of the maximum size would not fit.
 BYTES_MAX = 1 << 50
 SECONDS_MAX = 30 * 86_400  # The longest duration that an option accepts.
-LEASE_SECONDS_MIN = 0.3  # Workers send three heartbeats in this time.
+# The shortest lease allowed. Workers send three heartbeats per lease period.
+LEASE_SECONDS_MIN = 0.3
 
 
 class Number(click.FloatRange):
@@ -51,7 +52,7 @@ def named_number(written: str) -> tuple[str, int]:
 
 
 def share(written: str) -> tuple[str, int]:
-    """Read how many units of a limit a task uses: openai=2, or openai for one unit."""
+    """Parse a limit's name and the units that a task uses: `openai=2`, or `openai` for 1."""
     return named_number(written) if "=" in written else (written, 1)
 
 

@@ -51,8 +51,8 @@ def print_table(
     """Print each object as a line of JSON, or all of them as a table with these columns.
 
     If the terminal is too narrow, times are shown without the date, and current tasks as a number.
-    If that is not enough, the columns in *least_first* are left out one by one. A pipe gets the
-    full table.
+    If that is not enough, the columns in *least_first* are left out one by one. Piped output is
+    never shortened.
     """
     if wants_json:
         for row in rows:
@@ -102,7 +102,7 @@ def _laid_out(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> list[st
 
 def _shortened(name: str, value: Any) -> str:
     if name.endswith("_at") and isinstance(value, str):
-        return value[11:19]  # Only the time of day (UTC) of 2026-01-31T12:00:00.123Z.
+        return value[11:19]  # Shorten 2026-01-31T12:00:00.123Z to 12:00:00 (UTC).
     if name == "current_tasks" and isinstance(value, list):
         return str(len(value))
     return _written(value)

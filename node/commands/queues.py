@@ -86,7 +86,7 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
     type=named_number,
     metavar="NAME=N",
     multiple=True,
-    help="How often a tenant gets a turn, compared with tenants of weight 1. Can be repeated.",
+    help="A tenant's share of task starts, relative to a tenant of weight 1. Can be repeated.",
 )
 @click.option("--reset", is_flag=True, help="Remove all settings.")
 @client_options

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 
-SEPARATORS = ",;\t|"  # Spreadsheets use a semicolon where the comma is the decimal sign.
+SEPARATORS = ",;\t|"  # Spreadsheets use semicolons in locales with a decimal comma.
 _MARKED_BYTES = 4  # The encoding is detected from this many bytes at the start.
 # A line such as `sep=;` before the header tells Excel the separator.
 _STATED_SEPARATOR = re.compile(r'"?sep=([,;\t|])"?\s*$')
@@ -25,9 +25,9 @@ _QUOTED = re.compile(r'"[^"]*"')
 
 
 class Record(NamedTuple):
-    """A value and its place in the file."""
+    """A value read from the file, and its location in the file."""
 
-    place: str  # Such as `line 3`, or `item 3` of an array.
+    place: str  # For example `line 3`, or `item 3` if the file is a JSON array.
     value: Any
 
 
@@ -80,7 +80,7 @@ def _lines(file: Iterable[bytes]) -> Iterator[Line]:
     start = b""
     while len(start) < _MARKED_BYTES and (piece := next(pieces, b"")):
         start += piece
-    encoding = json.detect_encoding(start)  # From a byte-order mark or zero bytes.
+    encoding = json.detect_encoding(start)  # Looks for a byte-order mark or for zero bytes.
     if encoding.startswith("utf-8"):
         pieces = chain([start.removeprefix(BOM_UTF8)], pieces)
     else:
@@ -127,7 +127,7 @@ def _value(line: bytes, number: int) -> object:
 
 
 def _rows(lines: Iterator[Line]) -> Iterator[Record]:
-    """Yield each row as an object of column name and text. Empty rows are skipped."""
+    """Yield each CSV row as a mapping from column name to cell text. Skip empty rows."""
     first = next(lines)
     stated = _STATED_SEPARATOR.match(_text(*first))
     if stated:

@@ -34,7 +34,7 @@ class Stopped(QuorateError):
 
 
 class Node(NamedTuple):
-    """A member, and its own view of the cluster: None if it does not answer."""
+    """A cluster member and its view of the cluster. `view` is None if it does not answer."""
 
     id: str
     host: str
@@ -72,9 +72,9 @@ def roll(
 ) -> int:
     """Restart all nodes, or those with the given IDs, one after the other.
 
-    The next node follows only when all nodes are up to date again. The leader is restarted last,
-    and transfers leadership first. At the first problem, the command stops and says how to
-    continue.
+    After each restart, the command waits until all nodes are up to date. The leader goes last,
+    and hands over leadership before it restarts. If anything fails, the command stops and prints
+    how to continue.
     """
     if not any(place in restart for place in PLACES):
         raise click.UsageError("--restart must contain {id} or {host}, to tell the nodes apart")
@@ -131,7 +131,7 @@ class Rolling:
             access = await self._client.call("access")
         except RequestRefused as error:
             if error.code == "not_found":
-                return  # The node runs a version without tokens.
+                return  # The node runs an older version that does not support tokens.
             raise
         if Role.ADMIN not in access["roles"]:
             raise Stopped(

@@ -26,7 +26,7 @@ from quorate.node.commands.waiting import finished, wait_options
 
 
 class NotTaken(Exception):
-    """Some tasks were not accepted. The message names their places in the file and the reason."""
+    """Some tasks were rejected. The message says why, and where they are in the file."""
 
 
 @click.command()
@@ -36,7 +36,7 @@ class NotTaken(Exception):
     "--batch",
     type=click.File("rb"),
     help="Submit the tasks in this JSON file. With TYPE, submit one task for each row of a CSV"
-    " file. - is standard input.",
+    " file. Use '-' to read standard input.",
 )
 @click.option("--queue", help="Queue to submit to.")
 @click.option("--priority", help="low, normal, high, critical, or 0 to 9; 9 runs first.")
@@ -146,7 +146,7 @@ def submit(
 
 
 def _chosen(options: Object) -> Object:
-    """The options of the task that were given, as `Submission` takes them."""
+    """Convert the task options that the user set to arguments for `Submission`."""
     chosen = {name: value for name, value in options.items() if value not in (None, ())}
     if "priority" in chosen and chosen["priority"].isdecimal():
         chosen["priority"] = int(chosen["priority"])

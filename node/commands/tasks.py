@@ -57,7 +57,8 @@ def show_task(
 
 def _print_task(task: Object, *, wants_json: bool) -> None:
     """Print the task's fields, then the exceptions of its failed attempts with their tracebacks."""
-    exceptions = [] if wants_json else task.get("exceptions", [])  # Old nodes do not send any.
+    # Nodes that run an older version do not send `exceptions`.
+    exceptions = [] if wants_json else task.get("exceptions", [])
     shown = {name: value for name, value in task.items() if wants_json or name != "exceptions"}
     print_object(shown, wants_json=wants_json)
     for raised in exceptions:

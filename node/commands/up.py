@@ -115,8 +115,8 @@ def up(
 
 
 def _check(modules: tuple[str, ...]) -> int:
-    """Import the modules as a worker does. A mistake in them is reported before any node starts.
+    """Import the modules as a worker would, to report errors before any node starts.
 
-    Another process does this, because a module may start threads and open connections.
+    The import runs in a subprocess, because a module may start threads and open connections.
     """
-    return subprocess.run((*PROGRAM, "worker", *modules, "--check"), check=False).returncode  # noqa: S603 - Our own.
+    return subprocess.run((*PROGRAM, "worker", *modules, "--check"), check=False).returncode  # noqa: S603 - Runs Quorate itself.

@@ -17,9 +17,9 @@ from quorate.node.commands.options import SECONDS_MAX, Number, option
 F = TypeVar("F", bound=Callable[..., Any])
 
 FINAL = frozenset({"completed", "failed", "cancelled", "expired"})
-FIRST_SECONDS = 2.0  # After this time, the command says what the task waits for.
+FIRST_SECONDS = 2.0  # Delay before the command first prints why the task has not ended.
 NEXT_SECONDS = 10.0  # How often the command checks whether the reason for waiting has changed.
-LATE_SECONDS = 1.0  # How much later than requested a node may answer.
+LATE_SECONDS = 1.0  # Extra time for the node's response to arrive after the timeout.
 
 
 def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click.option`.
@@ -33,7 +33,7 @@ def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click
     return lambda function: waits(timeout(function))
 
 
-async def finished(client: Client, task_id: str, *, timeout: float | None) -> Object:  # noqa: ASYNC109 - Its error says more than TimeoutError.
+async def finished(client: Client, task_id: str, *, timeout: float | None) -> Object:  # noqa: ASYNC109 - On timeout, it reports why the task has not ended.
     """Wait for the task to end and return it.
 
     Raises:

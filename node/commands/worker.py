@@ -50,7 +50,7 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     metavar="on|off",
     default="on",
     show_default=True,
-    help="Let up to 50 ms of short tasks wait in the worker for a slot.",
+    help="Fetch short tasks before a slot is free, up to 50 ms worth of work.",
 )
 @option(
     "--queues",
@@ -85,15 +85,15 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     "--process-runs-max",
     variable="QUORATE_PROCESS_RUNS_MAX",
     type=click.IntRange(1, RUNS_MAX),
-    help="Number of tasks after which a process for handlers with process=True is replaced;"
+    help="Replace a handler subprocess (process=True) after it has run this many tasks;"
     " default: never.",
 )
 @option(
     "--process-memory-bytes-max",
     variable="QUORATE_PROCESS_MEMORY_BYTES_MAX",
     type=click.IntRange(1, BYTES_MAX),
-    help="Bytes of memory; a process for handlers with process=True is replaced if it uses more"
-    " after a task; default: no limit.",
+    help="Replace a handler subprocess (process=True) if it uses more than this many bytes of"
+    " memory after a task; default: no limit.",
 )
 @option(
     "--restart-when-blocked",
@@ -159,7 +159,7 @@ def _restart() -> None:
     finish()
     sys.stdout.flush()
     sys.stderr.flush()
-    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - As it was started.
+    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - Reruns our own command line.
 
 
 def _split(text: str) -> tuple[str, ...]:

@@ -42,7 +42,7 @@ def hold_on_to_parent() -> None:
 
 
 def announce(**fields: str) -> None:
-    """Send *fields* to the parent. Without a parent that listens, do nothing."""
+    """Send *fields* to the parent process. Do nothing if no parent is listening."""
     if _announce_to is None:
         return
     # A parent that has exited or does not read must not block this process.
@@ -60,7 +60,8 @@ def _take_over_pipe() -> None:
     os.set_blocking(_announce_to, False)
 
 
-# How a process runs `quorate`. -P: the working directory must not shadow Quorate's packages.
+# The command that runs `quorate` in a child process. `-P` prevents the working directory from
+# shadowing Quorate's packages.
 PYTHON = (sys.executable, "-P", "-m")
 QUORATE = ("quorate",)
 PROGRAM = (*PYTHON, *QUORATE)
@@ -149,7 +150,7 @@ class Child:
     ) -> Child:
         """Run `quorate ARGUMENTS` in a new session, so that Ctrl-C reaches only the parent.
 
-        *program* is the module that Python runs instead of `quorate`, and its first arguments.
+        *program* replaces `quorate`. It is a module name, followed by any leading arguments.
         """
         announcements = Announcements()
         # If asyncio created the pipe, it would not report the exit until the pipe is closed.

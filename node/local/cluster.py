@@ -73,10 +73,10 @@ class Silent:
     """A listener that ignores everything; the output is still saved in the data directory."""
 
     def on_line(self, name: str, line: str) -> None:
-        """Ignore it."""
+        """Ignore the line of output."""
 
     def on_exit(self, name: str, status: int) -> None:
-        """Ignore it."""
+        """Ignore the process's exit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,13 +88,15 @@ class LocalSettings:
     workers: int = 3
     http_port: int = HTTP_PORT
     raft_port: int = RAFT_PORT
-    modules: tuple[str, ...] = ()  # Handler modules of the workers; if empty, the built-in types.
+    # The handler modules that workers import. If empty, workers serve the built-in task types.
+    modules: tuple[str, ...] = ()
     slots: int = 4
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS
-    memory_bytes_max: int | None = None  # The limit of each node; None: `memory_bytes_default`.
+    # Each node's memory quota. If None, `memory_bytes_default` computes it.
+    memory_bytes_max: int | None = None
     reports: Path | None = None  # See `quorate node --reports`.
-    node_program: tuple[str, ...] = QUORATE  # What each node runs, see `Child.start`.
+    node_program: tuple[str, ...] = QUORATE  # The program that nodes run. See `Child.start`.
 
 
 class LocalCluster:
@@ -194,7 +196,7 @@ class LocalCluster:
         )
 
     async def start_worker(self, name: str) -> Child:
-        """Start a worker that knows the URLs of all nodes that were not left out."""
+        """Start a worker with the URLs of all nodes, except the nodes that failed to start."""
         urls = (place.url for node, place in self.places.items() if node not in self.given_up)
         options = ("--url", ",".join(urls), "--slots", str(self.settings.slots))
         return await self._start(name, "worker", *self.settings.modules, "--name", name, *options)

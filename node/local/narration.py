@@ -49,7 +49,10 @@ class Narrator(Protocol):
 
 @contextlib.contextmanager
 def _told_or_not() -> Iterator[None]:
-    """Ignore output errors such as a full disk. Only a closed pipe raises and stops the cluster."""
+    """Ignore output errors such as a full disk.
+
+    A broken pipe is still raised, which stops the cluster.
+    """
     try:
         yield
     except BrokenPipeError:

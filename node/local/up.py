@@ -51,11 +51,12 @@ class Reporter:
         self._narrator = narrator
         self.expected: set[str] = set()  # Processes that are killed on purpose.
         self.is_stopping = False
-        self.nodes: set[str] = set()  # Their routine log lines are hidden during the shutdown.
+        # The names of the nodes. Their DEBUG and INFO lines are hidden during shutdown.
+        self.nodes: set[str] = set()
         self.dead: list[str] = []  # Processes that ended unexpectedly and were not started again.
 
     def on_line(self, name: str, line: str) -> None:
-        """Print the line, unless it is a node's routine line during the shutdown."""
+        """Print a line of output. During shutdown, skip the nodes' DEBUG and INFO lines."""
         if self.is_stopping and name in self.nodes and is_routine(line):
             return
         self._narrator.line(name, line)
@@ -171,7 +172,7 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
 async def _apply_schedules(
     modules: tuple[str, ...], cluster: LocalCluster, narrator: Narrator
 ) -> None:
-    """Create the schedules that the user's modules define. Another process imports the modules."""
+    """Create the schedules defined in *modules*, using a subprocess to import the modules."""
     command = ("-m", "quorate", "schedules", "apply", *modules, "--url", ",".join(cluster.urls))
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, *command, "--json"),

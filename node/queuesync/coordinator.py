@@ -35,7 +35,8 @@ from quorate.node.queuesync.status_updates import Updates
 from quorate.node.worker.outcomes import failure
 
 CLIENTS_MAX = 100
-SILENCE_SECONDS = 60.0  # Clients that are idle for longer are disconnected. Workers reconnect.
+# Disconnect clients that are idle for longer than this. Workers reconnect automatically.
+SILENCE_SECONDS = 60.0
 WAITING_SECONDS = 1.0  # How often a client is told that its request is still waiting.
 STOP_SECONDS = 10.0  # How long `stop` waits for the request that is being handled.
 

@@ -30,9 +30,10 @@ class Kind(IntEnum):
 
     HELLO = 1  # The first frame from both sides: the protocol's name and version.
     REQUEST = 2
-    WAITING = 3  # The request is queued. Sent periodically, so that silence means a dead peer.
+    # The request is still queued. Sent periodically to show that the coordinator is alive.
+    WAITING = 3
     RESPONSE = 4
-    FAILED = 5  # The handler raised an exception, which is in the content. Do not retry.
+    FAILED = 5  # The handler raised an exception. The frame contains the error. Do not retry.
     REFUSED = 6  # The frame was invalid. Do not retry. The connection closes.
     LATER = 7  # Retry later or on another coordinator. The connection closes.
 

@@ -28,9 +28,10 @@ from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.gateway.wire.ids import new_id
 
 QUEUE = "queuesync"
-LOOK_SECONDS = 1.0  # Without events, this is how often a peer checks if it still leads.
+LOOK_SECONDS = 1.0  # How often a peer checks that it is still the leader while no events arrive.
 PAUSE_SECONDS = 0.1  # The pause after a failure.
-DELIVERIES_MAX = 10  # A request that is delivered more often probably crashes the coordinators.
+# A request that needs more deliveries than this is probably crashing the coordinators.
+DELIVERIES_MAX = 10
 
 _log = logging.getLogger(__name__)
 
@@ -38,7 +39,7 @@ HandOut = Callable[[Lease, TaskView], None]
 
 
 class Leading:
-    """Hands out requests while this peer leads. It runs on the replica's event loop."""
+    """Hands out requests while this peer is the leader. Runs on the replica's event loop."""
 
     def __init__(self, replica: Replica, watching: Watching, hand_out: HandOut) -> None:
         self._replica = replica

@@ -81,7 +81,7 @@ def open_replicated(
     data_directory: str | Path | None,
     secret: bytes | None,
 ) -> ReplicatedQueue:
-    """Create one coordinator's access to the queue that all *peers* share.
+    """Create this coordinator's handle to the queue that all *peers* share.
 
     Raises:
         ConfigurationError: a setting is missing or invalid.
@@ -116,7 +116,7 @@ def open_replicated(
 
 
 class ReplicatedQueue:
-    """One coordinator's access to the shared queue, for use from any thread."""
+    """A coordinator's thread-safe handle to the shared queue."""
 
     def __init__(self, settings: ReplicaSettings) -> None:
         self._settings = settings
@@ -201,7 +201,7 @@ class ReplicatedQueue:
 
 
 class _Running(NamedTuple):
-    """The objects of the replica's thread that other threads use."""
+    """Objects that belong to the replica's thread but are also used by other threads."""
 
     loop: asyncio.AbstractEventLoop
     shared: SharedQueue

@@ -61,7 +61,8 @@ class SharedQueue:
                 await self._submit(request)
                 return await self._answer(request.id, bell)
         finally:
-            if self._asked.get(request.id) is request:  # A repeated request may replace it.
+            # A retry with the same id may have replaced this entry.
+            if self._asked.get(request.id) is request:
                 del self._asked[request.id]
 
     async def settle(self, request: Request, answer: Answer) -> bool:

@@ -23,7 +23,7 @@ from quorate.node.queuesync.status_updates import Updates
 
 T = TypeVar("T")
 
-PATIENCE_SECONDS = 30.0  # Longer than an election and a restart together.
+PATIENCE_SECONDS = 30.0  # How long to keep retrying. This is enough for an election plus a restart.
 CONNECT_SECONDS = 3.0
 # Disconnect after this time without a frame. Working coordinators send one every second.
 SILENCE_SECONDS = 5.0

@@ -12,7 +12,7 @@ from quorate.gateway.access.tokens import described, digest_of, new_token, token
 
 @click.group()
 def token() -> None:
-    """Create tokens, which say who may do what."""
+    """Create access tokens for the HTTP API."""
 
 
 @token.command("new")
@@ -46,6 +46,6 @@ def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
     lines = described(token_of(name, digest_of(secret), roles, queues))
     click.echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
     if sys.stdout.isatty():
-        click.echo("Add these lines to the file of --tokens-file on every node:\n", err=True)
+        click.echo("Add these lines to the --tokens-file on every node:\n", err=True)
     click.echo(f"{lines}\n")
     return 0
