@@ -125,7 +125,7 @@ def _node_urls(service: Service | None) -> Iterable[str]:
     return filter(None, map(url_of, members))
 
 
-# The words that follow `/tasks/` in other routes. They are not task ids.
+# Fixed path segments after `/tasks/`, such as `batch`. They must not be matched as task ids.
 _WORDS = "|".join(
     {each.path[7:]: None for each in ROUTES if re.fullmatch(r"/tasks/\w+", each.path)}
 )

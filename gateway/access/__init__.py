@@ -1,1 +1,1 @@
-"""Who may do what: tokens with roles and queues, and TLS for HTTP."""
+"""Access control: tokens that grant roles and access to queues, and TLS for HTTP."""

@@ -1,6 +1,6 @@
-"""Who sends a request: the name, roles and queues of a token.
+"""The identity of a request's sender: the name, roles and allowed queues of its token.
 
-Without tokens, requests have no caller, and everybody may do everything.
+If the node has no tokens file, the caller is None and all requests are allowed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds out who sends a request. Refuses callers without the role that the route needs.
+"""Authenticates requests, and rejects callers who lack the role that the route requires.
 
 The node that answers a request checks the token. A proxy only passes it on.
 """
@@ -27,7 +27,7 @@ _REALM = 'Bearer realm="quorate"'
 
 
 class Gate:
-    """The tokens of a node. Without a file of tokens, everybody may do everything."""
+    """Checks the access tokens of requests. Without a tokens file, all requests are allowed."""
 
     def __init__(
         self, path: Path | None = None, peers: Peers | None = None, *, is_exposed: bool = False
@@ -53,7 +53,7 @@ class Gate:
 
     @property
     def warning(self) -> str | None:
-        """What an operator should change, or None."""
+        """A warning for the operator if the node is exposed without tokens, otherwise None."""
         if self._file is None and self._is_exposed:
             return (
                 "everybody who can reach this node over HTTP may read and change everything:"
@@ -120,7 +120,7 @@ class Gate:
         return None if token is None else caller_of(token)
 
     def _tell(self) -> None:
-        """Wake everybody who waits for a change."""
+        """Wake all coroutines that are waiting for the tokens to change."""
         self._changed.set()
         self._changed = asyncio.Event()
 

@@ -38,7 +38,7 @@ class Peers:
 
     @property
     def can_prove(self) -> bool:
-        """Whether nodes that require tokens accept each other's read requests."""
+        """Whether this node has the cluster secret, which it needs to authenticate to peers."""
         return self._secret is not None
 
     @property

@@ -29,7 +29,7 @@ from quorate.gateway.schema.problems import Problem
 
 A = TypeVar("A")
 
-# Commands, grouped by what they name.
+# Commands, grouped by the kind of record that they refer to.
 _OF_TASK = (
     *(commands.Cancel, commands.Retry, queue_commands.RemoveDead),
     *(commands.Complete, commands.Fail, commands.Release, commands.Report),
@@ -123,9 +123,11 @@ def _queue_of(replica: Replica, kind: Kind) -> str:
     return options.apply((NewTask("", b"", kind),))[0].kind.queue
 
 
-# Queries that count tasks. They must name a queue.
+# Queries that count tasks. The caller must specify a queue for these.
 _COUNTING = (queries.CountTasks, queries.ListFailures)
-_UNLIMITED = (  # These queries reveal no queues, or the caller was already checked.
+# Queries that need no check here. Either they reveal nothing about any queue, or the caller's
+# access has already been checked.
+_UNLIMITED = (
     *(queries.Span, queries.Count, queries.WorkerProgress),
     *(flow_queries.GetLimit, flow_queries.ListLimits),
 )

@@ -1,4 +1,4 @@
-"""Writes the name of a caller into the caller's commands."""
+"""Adds the caller's name to commands, to record who issued them."""
 
 from __future__ import annotations
 

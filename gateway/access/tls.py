@@ -11,7 +11,7 @@ from quorate.gateway.access.watched_files import WatchedFiles
 
 
 class TlsFiles(NamedTuple):
-    """PEM files."""
+    """Paths of the PEM files for HTTPS."""
 
     certificate: Path  # The file also contains any intermediate certificates.
     key: Path

@@ -21,7 +21,10 @@ _log = logging.getLogger(__name__)
 
 
 class WatchedFiles(Generic[T]):
-    """The value that *load* reads from *paths*. Messages name the files by their *option*."""
+    """Holds the value that *load* reads from *paths*, and reloads it when a file changes.
+
+    *option* is the command-line option that identifies the files in log messages.
+    """
 
     def __init__(self, option: str, paths: Sequence[Path], load: Callable[[], T]) -> None:
         """Read the files.

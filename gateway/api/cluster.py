@@ -1,7 +1,7 @@
 """Handlers for `/cluster`, `/health`, `/livez` and `/readyz`.
 
-Reads show this node's own view and need no quorum. Changes of members, leader or rules can be sent
-to any node, and the leader carries them out. Repeating a completed change succeeds.
+Reads show this node's own view and need no quorum. Any node accepts membership changes, leadership
+transfers and upgrades, and the leader carries them out. Repeating a completed change succeeds.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ LEADER = Shape("NewLeader", TO)
 
 
 def _done(call: Call) -> Reply:
-    """The response to a completed change, which this node may not have applied yet."""
+    """Build the response to a successful cluster change.
+
+    This node may not have applied the change yet.
+    """
     status = call.service.replica.status()
     shown = Committed(None, status.applied_index, status.term)
     return Reply({"success": True}, headers=write_headers(shown))
@@ -101,7 +104,7 @@ async def lead(call: Call) -> Reply:
 
 
 async def upgrade(call: Call) -> Reply:
-    """`POST /cluster/upgrade`: enable the newest rules. After that, no node can be downgraded."""
+    """`POST /cluster/upgrade`: enable the newest version's features. This prevents downgrades."""
     queries.nothing(call.query)
     await call.parse(lambda body: requests.nothing(body.value), empty={})
     await call.service.replica.upgrade()
@@ -147,7 +150,7 @@ async def nodes(call: Call) -> Reply:
 
 
 async def history(call: Call) -> Reply:
-    """`GET /cluster/history`: the last hour, as this node saw it."""
+    """`GET /cluster/history`: the last hour's throughput and elections, as this node saw them."""
     check_all_queues()
     queries.nothing(call.query)
     return Reply(call.service.recorder.history.shown())

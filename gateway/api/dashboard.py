@@ -48,7 +48,7 @@ Urls = Callable[[], Iterable[str]]
 
 
 class _File(NamedTuple):
-    """A file in its original form and compressed."""
+    """A dashboard file, with both its plain and its gzipped content."""
 
     type: str
     content: bytes

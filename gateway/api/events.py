@@ -170,7 +170,7 @@ def asked(query: Mapping[str, object], headers: Mapping[str, str]) -> tuple[Plac
     return after, wanted
 
 
-READERS_MAX = 100  # The maximum number of readers of one node.
+READERS_MAX = 100  # How many clients may stream events from one node at the same time.
 KEEP_ALIVE_SECONDS = 15.0  # Many proxies close connections that are silent for 30 seconds.
 # The maximum number of events sent in one loop iteration. Sending them takes about 15 ms.
 BATCH_MAX = 2_000
@@ -231,10 +231,12 @@ class _EventStream:
         self._keep_alive_at = 0.0
 
     async def run(self) -> None:
-        # Send the position first: a client that disconnects before the first event can resume too.
+        # Send the starting position first, so that a client can resume even if it disconnects
+        # before the first event.
         await self._write(f"retry: {RETRY_MS}\n".encode() + self._position_frame())
         while not self._service.readers.is_closed:
-            # Send the position also while events arrive, because the filters may drop all of them.
+            # Send keep-alives even while events arrive, because the client's filters may drop every
+            # event.
             if self._loop.time() >= self._keep_alive_at:
                 await self._write(b": alive\n" + self._position_frame())
             try:
@@ -246,7 +248,7 @@ class _EventStream:
                 await self._write(_lost_frame(lost, self._service.mark))
                 return
             if not self._service.gate.is_current(self._request, self._caller):
-                return  # The client reconnects, and then has the new rights of its token.
+                return  # The token's permissions changed. They are checked again on reconnect.
             if events:
                 await self._send_events(events)
                 await asyncio.sleep(PACE_SECONDS)
@@ -293,6 +295,9 @@ def _gone(what: str, oldest: Position, mark: str) -> Problem:
 
 
 def _lost_frame(lost: EventsLost, mark: str) -> bytes:
-    """The last event for a reader that is too slow. It has the body of a 410 response."""
+    """Encode the final event for a client that fell too far behind.
+
+    The event's data is the same as the body of a 410 response.
+    """
     content = json.dumps(_lost(lost, mark).body(), ensure_ascii=False, separators=(",", ":"))
     return f"event: lost\ndata: {content}\n\n".encode()

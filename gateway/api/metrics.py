@@ -196,7 +196,7 @@ def _schedule_metrics(counts: ScheduleCounts) -> Iterator[Metric]:
     yield schedules
     moments = CounterMetricFamily(
         "quorate_schedule_moments",
-        "Due times of schedules. The outcome is submitted, missed (during an outage or a pause), "
+        "Number of scheduled runs, by outcome: submitted, missed (during an outage or a pause), "
         "or skipped (because an earlier task had not ended).",
         labels=["outcome"],
     )

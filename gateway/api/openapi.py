@@ -163,7 +163,10 @@ def _connect() -> dict[str, Any]:
 
 
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
-    """The security requirements: any one of the roles, or nothing on nodes without tokens."""
+    """Build a route's OpenAPI security requirements.
+
+    Any one of *roles* is enough. The empty requirement covers nodes that do not use tokens.
+    """
     needed = [{_TOKEN: [role.value]} for role in roles]
     return [{}, *needed] if roles else []
 

@@ -1,7 +1,8 @@
 """Handlers for `/queues`, `/dlq` and `/operations`.
 
 Queues need not be created: any valid name is a queue. Work that may take more than one log entry
-is an operation: the response has its id, and `GET /operations/{id}` shows its progress.
+runs in the background as an *operation*. The response contains the operation's id, and
+`GET /operations/{id}` shows its progress.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ _HEADERS = {
 
 
 class Summary(NamedTuple):
-    """What a report says about itself, for lists of reports."""
+    """The summary embedded in a fault-injection report. The list of reports shows it."""
 
     name: str
     verdict: str  # `held`, `broken` or `inconclusive`.

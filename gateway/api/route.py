@@ -35,10 +35,10 @@ class Told(NamedTuple):
 
 
 class Route(NamedTuple):
-    """A method on a path, and its handler. Every GET route also serves HEAD.
+    """An HTTP method and path, with their handler. Every GET route also serves HEAD.
 
-    A frame on `/connect` selects the route by its name, and has the fields of the path, the query
-    and the body in one map.
+    A call over the `/connect` WebSocket selects the route by name. The call passes its path
+    parameters, query parameters and body fields together in one map.
     """
 
     name: str
@@ -46,7 +46,8 @@ class Route(NamedTuple):
     path: str
     handler: Handler
     told: Told
-    roles: Roles = (Role.ADMIN,)  # A caller needs one of them; `OPEN` needs no token.
+    # The caller needs one of these roles. `OPEN` means that no token is required.
+    roles: Roles = (Role.ADMIN,)
 
 
 class Stream(NamedTuple):

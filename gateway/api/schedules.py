@@ -51,7 +51,7 @@ async def get_schedule(call: Call) -> Reply:
 
 
 async def put(call: Call) -> Reply:
-    """`PUT /schedules/{name}`: create or replace a schedule. A repetition changes nothing."""
+    """`PUT /schedules/{name}`: create or replace a schedule. The request is idempotent."""
     queries.nothing(call.query)
     name = name_of(call)
     defaults = call.service.defaults

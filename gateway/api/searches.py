@@ -123,7 +123,7 @@ async def _count(service: Service, query: CountTasks) -> Reply:
 
 
 async def _found(service: Service, query: ListTasks, reading: Reading) -> Answered[TaskPage]:
-    """A page with as many tasks as requested, or with those found within `PAGE_SECONDS`."""
+    """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     until = asyncio.get_running_loop().time() + PAGE_SECONDS
     answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
     tasks, following = answered.value

@@ -1,4 +1,4 @@
-// Who uses this page, and what they may do.
+// The current user's token and permissions.
 //
 // The token is in `sessionStorage`, and each request sends it in a header. A cookie would be less
 // safe, because pages of other sites or ports could make the browser send it. The browser deletes

@@ -7,7 +7,7 @@ import { search } from "./route.js";
 const PATIENCE_MS = 10_000;
 const written = { index: 0 }; // Reads wait for this log entry, to show the user's own changes.
 
-/** The seconds since the node last heard a leader. Its data is at least that old. */
+/** Seconds since the node last heard from a leader. The node's data is at least that old. */
 export const staleness = { seconds: 0 };
 
 /** An error response, or no response at all (`code` is "unreachable"). */

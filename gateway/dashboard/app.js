@@ -1,4 +1,4 @@
-// The frame of all pages: the address selects a page, `Live` keeps it up to date.
+// The layout shared by all pages. The URL selects a page, and `Live` keeps that page up to date.
 
 import { access, token, use } from "./access.js";
 import { get, read, staleness } from "./api.js";
@@ -58,7 +58,7 @@ function open() {
 	if (!page) return missing();
 	document.title = `${page.title(route)} · Quorate`;
 	if (wasOpen && !isSame) {
-		main.focus({ preventScroll: true }); // The keyboard and screen readers continue there.
+		main.focus({ preventScroll: true }); // For keyboard and screen reader users.
 		scrollTo(0, 0);
 	}
 	main.ariaBusy = "true"; // A search may take seconds.

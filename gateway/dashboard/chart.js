@@ -122,7 +122,7 @@ function grouped(marks, apart) {
 /** The SVG path command for a point: start a new line after a gap, or else continue the line. */
 const command = (values, at) => ((values[at - 1] ?? null) === null ? "M" : "L");
 
-/** Steps without a value are gaps. */
+/** Build the SVG path of a line. Null values leave gaps in the line. */
 function path(values, span, x, y) {
 	const first = span - values.length;
 	const points = values.map((value, at) => {

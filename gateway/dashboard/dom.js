@@ -21,7 +21,7 @@ export function h(name, ...content) {
 
 const isAttributes = (value) => value?.constructor === Object && !value.tag;
 
-/** Make the children of `parent` equal to the described ones. */
+/** Update the DOM children of `parent` to match the element descriptions in `children`. */
 export function paint(parent, ...children) {
 	const keyed = new Map();
 	for (const node of parent.childNodes) if (node.key !== undefined) keyed.set(node.key, node);

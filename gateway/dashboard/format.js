@@ -54,7 +54,7 @@ export function bytes(count) {
 	return amount(value < 10 && unit ? value.toFixed(1) : Math.round(value), units[unit]);
 }
 
-/** `now`, `5 s ago` or `in 3 min`. */
+/** Format a relative time, such as `now`, `5 s ago` or `in 3 min`. */
 export function relative(seconds) {
 	if (Math.abs(seconds) < 1) return "now";
 	const text = rough(Math.round(Math.abs(seconds)));
@@ -75,13 +75,13 @@ export const since = (written) => (Date.now() - clock.errorMs - Date.parse(writt
 /** The time this many seconds ago, by the clock of the node. */
 export const ago = (seconds) => new Date(Date.now() - clock.errorMs - seconds * 1000).toISOString();
 
-/** `09:20:01`, with the date unless it is today. Without a time zone, it is local. */
+/** Format a time as `09:20:01`, adding the date unless it is today. Defaults to local time. */
 export function local(date, timeZone) {
 	const [[day, clock], [today]] = [date, new Date()].map((each) => dayAndClock(each, timeZone));
 	return day === today ? clock : `${day.replace(today.slice(-5), "")} ${clock}`;
 }
 
-/** `["21 Dec 2026", "09:20:01"]` */
+/** Format the date and the time separately: `["21 Dec 2026", "09:20:01"]`. */
 const dayAndClock = (date, timeZone) =>
 	timeZone
 		? date
@@ -95,11 +95,11 @@ function stamp(written, text, other) {
 	return h("time", { datetime: written, title }, text);
 }
 
-/** The local time; a dash for null. */
+/** Show a timestamp in local time, or a dash if it is null. */
 export const time = (written) =>
 	written ? stamp(written, local(new Date(written)), relative(since(written))) : "–";
 
-/** How long ago; a dash for null. */
+/** Show how long ago a timestamp was, or a dash if it is null. */
 export const age = (written) =>
 	written ? stamp(written, relative(since(written)), local(new Date(written))) : "–";
 

@@ -1,4 +1,4 @@
-// The keyboard. Every action is also a link or a button.
+// Keyboard shortcuts. Every action is also available as a link or a button.
 
 import { open } from "./ask.js";
 import { h } from "./dom.js";

@@ -8,9 +8,12 @@ import { eventsFrom } from "./stream.js";
 
 const EVERY_MS = 2_000;
 const SOON_MS = 150; // One action often causes several events.
-const SHARE = 50; // The pause is this many times as long as the last request took.
-const WAIT_MS_MAX = 5_000; // The longest such pause, unless the page sets its own.
-const EVENTS_MAX = 200; // Per second.
+// The pause between requests is the duration of the last request multiplied by this factor.
+const SHARE = 50;
+// The upper limit for the pause after a slow request. A page can override it.
+const WAIT_MS_MAX = 5_000;
+// Close the event stream if it delivers more events per second than this.
+const EVENTS_MAX = 200;
 const AGAIN_MS = 30_000;
 
 /** Calls `load` repeatedly until `stop`; `events` is the query for `/events`, or null. */
@@ -109,7 +112,7 @@ export class Live {
 		for (const kind of KINDS) source.addEventListener(kind, hear);
 		source.onerror = () => {
 			if (this.source !== source) return;
-			// A closed stream was refused, because the node has too many readers.
+			// CLOSED means that the node refused the stream: it has too many clients.
 			if (source.readyState === EventSource.CLOSED) this.rest();
 			if (!nodes.isLost) this.changed(); // The next request shows whether the node still answers.
 		};

@@ -5,7 +5,8 @@ import { counted, number } from "./format.js";
 import { link } from "./parts.js";
 
 const STEPS = 5; // How many steps the scale has.
-const SPAN_MIN = 50; // Entries.
+// The scale covers at least this many log entries.
+const SPAN_MIN = 50;
 const GROWTH_SECONDS = 8; // The scale covers at least this many seconds of the log's growth.
 // The nodes answer at different times, so a lag of a few entries is normal.
 const IN_FLIGHT = 10;
@@ -34,7 +35,7 @@ export function measured(listed, before) {
 	return { at, ends, newest, rate, span: isFit ? before.span : round(needed) };
 }
 
-/** The last log entry that a silent node has, as far as the leader knows. */
+/** Return where an unresponsive node's log ends, according to the leader. */
 function heardOf(id, listed) {
 	const leader = listed.find(({ cluster: view }) => view?.role === "leader")?.cluster;
 	const index = leader?.members.find((member) => member.id === id)?.match_index;

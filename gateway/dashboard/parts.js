@@ -99,7 +99,7 @@ export function table(name, columns, rows) {
 	);
 }
 
-/** The link that `j` and `k` go to. */
+/** A table row's main link. The `j` and `k` keys move between these links. */
 export const rowLink = (path, label, query) =>
 	h("a", { href: to(path, query), "data-row": true }, label);
 
@@ -119,7 +119,7 @@ export const actionButton = (label, run, { role = "operate", ...options } = {}) 
 export const rowButton = (label, name, run, options) =>
 	actionButton(label, run, { "aria-label": `${label} ${name}`, ...options });
 
-/** The links that `n` and `p` follow. */
+/** Links to the next and the previous page. The `n` and `p` keys activate them. */
 export const nextPage = (path, query, label = "Older →") =>
 	h("a", { href: to(path, query), "data-next": true }, label);
 

@@ -1,6 +1,9 @@
-// An address has the page's path and filters after the `#`, so users can share what they see.
+// The URL fragment holds the page's path and filters, so users can share a link to what they see.
 
-/** `#/tasks?status=failed` as `{ path: ["tasks"], query: { status: "failed" } }`. */
+/**
+ * Parse the URL fragment. For example, `#/tasks?status=failed` becomes `{ path: ["tasks"], query: {
+ * status: "failed" } }`.
+ */
 export function current() {
 	const [path, search] = location.hash.replace(/^#\/?/, "").split("?");
 	return {
@@ -9,11 +12,11 @@ export function current() {
 	};
 }
 
-/** The members that have a value. */
+/** Copy an object without the properties that are null, undefined or an empty string. */
 export const given = (members) =>
 	Object.fromEntries(Object.entries(members).filter(([, value]) => (value ?? "") !== ""));
 
-/** `?status=failed`, or nothing. */
+/** Build a query string such as `?status=failed`. It is empty if no parameter has a value. */
 export function search(query) {
 	const text = String(new URLSearchParams(given(query)));
 	return text && `?${text}`;

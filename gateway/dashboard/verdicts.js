@@ -1,6 +1,6 @@
-// Verdicts on the cluster, the queues, the workers and the code of tasks: what is wrong, in words.
-// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad". `also` may have
-// less important findings.
+// Health checks for the cluster, queues, workers and task handlers. Each check returns a verdict.
+// A verdict is `{ colour, text, path }`; the colours are "good", "warn" and "bad". The optional
+// `also` field lists less important findings.
 
 import { brief, counted, duration, number, rough, since } from "./format.js";
 
@@ -132,7 +132,10 @@ const leads = (history) =>
 export const isServed = ({ name }, workers) =>
 	workers.some((worker) => worker.status === "active" && worker.queues.includes(name));
 
-/** `stuck` is one of the tasks that wait longest. A task that no worker serves is preferred. */
+/**
+ * Assess the health of the queues. `stuck` is one of the longest-waiting tasks, preferably one that
+ * no worker can run.
+ */
 export function ofQueues(queues, stuck) {
 	const path = ["queues"];
 	const waiting = queues.filter((queue) => queue.depth.pending);
@@ -235,13 +238,13 @@ function ofKiller({ id, type, status, deliveries }) {
 	const remedy = isOver ? "Look for" : "Cancel it, and look for";
 	return (isOver ? warn : bad)(
 		`A task of the type ${brief(type, 40)} seems to kill its workers: ${lost} were lost while they ran it. ${remedy} a crash or a lack of memory in its handler.`,
-		{ path: ["tasks", id], isCause: true }, // It explains the other verdicts.
+		{ path: ["tasks", id], isCause: true }, // The root cause of other findings.
 	);
 }
 
 const reason = ({ error }) => brief(error || "no reason given", 90);
 
-/** The verdict on a task type that fails every time, or null for other types. */
+/** Return a verdict if tasks of this type fail every time, otherwise null. */
 function ofType({ latest, tasks }) {
 	const { type, status } = latest;
 	const failed = tasks.filter((task) => task.error);

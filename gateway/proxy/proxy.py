@@ -33,7 +33,7 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX, bodies
 from quorate.gateway.server.listener import EDGE, Edge, problems_told
 
-# How long to retry if no node responds. Nodes wait equally long for a leader.
+# How long to retry if no node responds. This matches how long a node waits for a leader.
 PATIENCE_SECONDS = 5.0
 CONNECT_SECONDS = 1.0
 _PAUSE_SECONDS = 0.1
@@ -114,7 +114,7 @@ class Proxy:
         with bodies.reading(request) as reader:
             headers = _kept(request.headers, _NOT_PASSED_ON)
             if streams.is_event_source(request):
-                # Otherwise the node would report an error as status 200 with an empty stream.
+                # With this header, the node would report errors as status 200 with an empty stream.
                 del headers["Accept"]
             content = await reader.content()
             return await self._answered(
@@ -122,7 +122,7 @@ class Proxy:
             )
 
     async def _answered(self, request: web.Request, forwarded: _Request) -> web.StreamResponse:
-        """Try the nodes in turn, for up to PATIENCE_SECONDS, and return the response of one.
+        """Try the nodes one by one for up to `PATIENCE_SECONDS`, and return a node's response.
 
         Raises:
             Problem: `no_quorum` if no node responded, or `outcome_unknown` if one may have executed
@@ -235,7 +235,8 @@ def create_proxy(
     proxy = Proxy(urls, trust)
     app = web.Application(middlewares=[problems_told], client_max_size=BODY_BYTES_MAX)
     app.router.add_get("/livez", proxy.livez)
-    app.router.add_get(f"{reports.PATH}{{rest:.*}}", proxy.forward)  # The nodes have the reports.
+    # Forward requests for fault-injection reports, because the files are on the nodes.
+    app.router.add_get(f"{reports.PATH}{{rest:.*}}", proxy.forward)
     add_dashboard(app, urls.values)
     app.router.add_route("*", "/{path:.*}", proxy.forward)
     app.cleanup_ctx.append(proxy.running)

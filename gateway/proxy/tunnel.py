@@ -140,7 +140,7 @@ async def _refuse(client: web.WebSocketResponse, counted: Arriving) -> None:
 async def _pass_on(
     client: web.WebSocketResponse, node: aiohttp.ClientWebSocketResponse, counted: Arriving
 ) -> None:
-    """Forward the client's messages until it closes, then close the node's side the same way."""
+    """Forward the client's messages to the node. When the client closes, forward the close too."""
     message = await receive(client, counted)
     while message.type in _DATA:
         size = counted.size
@@ -160,7 +160,7 @@ class _Notice:
     def __init__(self, request: web.Request, node: aiohttp.ClientWebSocketResponse) -> None:
         self._request = request
         self._transfers = Transfers()
-        self._told = 0.0  # `Transfers.seconds` at the last notice.
+        self._told = 0.0  # The value of `Transfers.seconds` when the client was last notified.
         assert isinstance(node, ClientSocket)
         node.on_data = self._go_on
 
@@ -178,7 +178,7 @@ class _Notice:
 async def _pass_back(
     node: aiohttp.ClientWebSocketResponse, client: web.WebSocketResponse, notice: _Notice
 ) -> None:
-    """Forward the node's messages until it closes, then close the client's side the same way."""
+    """Forward the node's messages to the client. When the node closes, forward the close too."""
     while (message := await node.receive()).type in _DATA or message.type in _SIGNS_OF_LIFE:
         notice.end()
         if message.type in _DATA:

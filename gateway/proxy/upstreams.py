@@ -53,7 +53,8 @@ class Upstream:
     def __init__(self, name: str, url: str) -> None:
         self.name = name
         self.url = url
-        self.is_up = True  # Assumed until a connection or several probes fail.
+        # Assume that the node is up until a connection attempt fails or several probes fail.
+        self.is_up = True
         # The requests in progress. The value is True if the request is an endless stream.
         self._requests: dict[asyncio.Timeout, bool] = {}
 

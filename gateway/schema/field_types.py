@@ -26,7 +26,10 @@ _WHOLE = re.compile(r"\d{1,19}", re.ASCII)
 
 
 class Invalid(Exception):
-    """A value is invalid. Each error is a pair: the path below the field, and the message."""
+    """A value is invalid. Each error is a `(path, message)` pair.
+
+    The path locates the invalid part within the value.
+    """
 
     def __init__(self, *errors: tuple[str, str]) -> None:
         super().__init__(errors)
@@ -50,7 +53,7 @@ class Check(Generic[T_co]):
 
 
 def refused(message: str) -> Invalid:
-    """The error for a value as a whole."""
+    """Return an error that applies to the whole value, rather than to one of its parts."""
     return Invalid(("", message))
 
 
@@ -113,7 +116,7 @@ def thousandths(least: float, most: float) -> Check[int]:
     return Check(read, {"type": "number", "minimum": least, "maximum": most})
 
 
-wait_seconds = thousandths(0, 1e12)  # `requests.py` reduces long waits to a minute.
+wait_seconds = thousandths(0, 1e12)  # `requests.py` caps the wait at one minute.
 
 
 def one_of(choices: Mapping[str, T]) -> Check[T]:
@@ -192,7 +195,7 @@ def each(suffix: str, check: Callable[[object], T], value: object) -> T:
 
 
 def or_null(check: Check[T]) -> Check[T | None]:
-    """*check* for a value that may also be null."""
+    """Wrap *check* so that it also accepts null."""
 
     def read(value: object) -> T | None:
         return None if value is None else check.read(value)
@@ -201,7 +204,7 @@ def or_null(check: Check[T]) -> Check[T | None]:
 
 
 def decimal_text(check: Check[T]) -> Check[T]:
-    """*check* for a number that may be a string, as in queries and environment variables."""
+    """Wrap *check* to also accept a number as text, as in URLs and environment variables."""
 
     def read(value: object) -> T:
         if isinstance(value, str):
@@ -214,7 +217,7 @@ def decimal_text(check: Check[T]) -> Check[T]:
 
 
 def integer_text(check: Check[T]) -> Check[T]:
-    """*check* for an integer that may be a string, as in queries and environment variables."""
+    """Wrap *check* to also accept an integer as text, as in URLs and environment variables."""
 
     def read(value: object) -> T:
         if isinstance(value, str):
@@ -259,7 +262,8 @@ def _instant(value: object) -> int:
 
 anything = Check(_anything, {})
 boolean = Check(_boolean, {"type": "boolean"})
-string = Check(_string, {"type": "string"})  # Any length; the size in bytes is checked later.
+# Accepts a string of any length. Its size in bytes is checked later.
+string = Check(_string, {"type": "string"})
 # A UUID of any version in canonical form, converted to lower case.
 uuid = Check(_uuid, {"type": "string", "format": "uuid"})
 # An RFC 3339 time with its offset, as Unix milliseconds.

@@ -148,7 +148,10 @@ class Shape:
 
 
 class Members:
-    """The fields that a shape has read. Call `close` or `end` before using them."""
+    """The field values and validation errors that `Shape.read` returns.
+
+    Call `close` or `end` to raise any errors before using the values.
+    """
 
     __slots__ = ("errors", "values")
 
@@ -180,7 +183,7 @@ class Members:
         return bool(self.errors)
 
     def end(self) -> None:
-        """Raise the errors of an object that is part of another one.
+        """Finish validating a nested object, and raise any errors that were collected.
 
         Raises:
             Invalid: there are errors; each has its path within this object.
@@ -189,7 +192,7 @@ class Members:
             raise Invalid(*((f".{name}" if name else "", said) for name, said in self.errors))
 
     def close(self) -> None:
-        """Raise the errors of a whole body or query.
+        """Finish validating a request body or query, and raise any errors that were collected.
 
         Raises:
             Problem: 422, with every error.

@@ -25,7 +25,7 @@ COUNT = Field("count", _check_count, "How many tasks may start in the period.", 
 SECONDS = Field(
     "seconds",
     field_types.thousandths(1, SECONDS_MAX),
-    "Length of the period. The starts are spread evenly over it.",
+    "Length of the period. Task starts are spread evenly over the period.",
     is_required=True,
 )
 BURST = Field(
@@ -65,8 +65,8 @@ MAX_LENGTH = Field(
 WEIGHT = Field(
     "weight",
     _check_weight,
-    "How many turns this queue gets for each turn of a queue with weight 1, if a worker serves "
-    "both. Only tasks of equal priority take turns.",
+    "A worker that serves several queues takes tasks from them in proportion to their weights. "
+    "Weights apply only among tasks of equal priority.",
     default=1,
 )
 TENANT_CONCURRENCY = Field(
@@ -78,7 +78,7 @@ TENANT_RATE = Field(
 TENANT_WEIGHTS = Field(
     "tenant_weights",
     _check_tenant_weights(),
-    "How often each tenant gets a turn. Tenants that are not listed have weight 1.",
+    "Each tenant's relative share of task starts. Tenants that are not listed have weight 1.",
     default={},
 )
 QUEUE_SETTINGS = Shape(
@@ -109,7 +109,7 @@ LIMIT_SETTINGS = Shape(
 
 
 def has_flow_control(new: NewTask) -> bool:
-    """Whether *new* has a key, a tenant, limits, or must be unique."""
+    """Whether the task uses flow control: a key, a tenant, limits or the `unique` option."""
     kind, extras = new.kind, new.extras or NO_EXTRAS
     is_in_kind = kind.tenant is not None or bool(kind.limits)
     return is_in_kind or extras.key is not None or extras.unique is not None

@@ -22,7 +22,7 @@ _PATTERN = re.compile(
 
 
 class Place(NamedTuple):
-    """An event's position, and the mark that identifies the cluster of the event."""
+    """An event's position, plus a prefix of its cluster's id (`mark`)."""
 
     mark: str
     position: Position
@@ -33,7 +33,10 @@ class Place(NamedTuple):
 
 
 def mark_of(cluster_id: str) -> str:
-    """The mark of a cluster; zeros if the cluster has not formed yet."""
+    """Return the prefix of the cluster id that event positions contain.
+
+    The prefix is all zeros if the cluster has not formed yet.
+    """
     return cluster_id[:_MARK_CHARACTERS] or _NO_MARK
 
 

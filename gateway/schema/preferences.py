@@ -1,4 +1,4 @@
-"""The header `Prefer` (RFC 7240), which calls over a WebSocket can have too."""
+"""The `Prefer` header (RFC 7240). Calls over a WebSocket can carry the same preferences."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Mapping
 
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 
-MINIMAL = "return=minimal"  # For clients that need no copy of the task.
+MINIMAL = "return=minimal"  # Asks the node not to return the full task in its response.
 _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,9}(?:\.\d{1,9})?)", re.IGNORECASE)
 
 
 def preferring_wait(extras: Mapping[str, object], seconds: float) -> Mapping[str, object]:
-    """Add `wait` to a call's *extras*, unless the node's own limit is shorter anyway."""
+    """Add the preference `wait=SECONDS` to *extras*, unless the node would time out by then."""
     if seconds >= PROPOSE_TIMEOUT_SECONDS:
         return extras
     preferences = [extras["prefer"]] if "prefer" in extras else []

@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 
 CONTENT_TYPE = "application/problem+json"
 ERRORS_MAX = 50  # Maximum number of invalid fields that a response reports.
-RETRY_LATER = {"Retry-After": "1"}  # Seconds. This is about the duration of an election.
+RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election takes.
 
 UPGRADE = {"Upgrade": "websocket", "Connection": "Upgrade"}  # RFC 9110, §15.5.22.
 
@@ -132,7 +132,7 @@ class Problem(Exception):
 
     @property
     def status(self) -> int:
-        """The HTTP status of the code."""
+        """The HTTP status for this problem's error code."""
         return KINDS[self.code].status
 
     def body(self) -> dict[str, object]:
@@ -161,7 +161,7 @@ class Problem(Exception):
 
 
 def invalid(errors: Sequence[FieldError]) -> Problem:
-    """The problem for invalid fields; it names each of them."""
+    """Build an error response that lists each invalid field."""
     first = errors[0]
     more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
     where = f"{first.field}: " if first.field else ""  # Without a field, the whole body is invalid.
@@ -169,7 +169,7 @@ def invalid(errors: Sequence[FieldError]) -> Problem:
 
 
 def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
-    """The state machine's refusal, as a problem with the same code."""
+    """Convert a refusal from the state machine to a `Problem` with the same error code."""
     return Problem(_code_of(refused.refusal), refused.detail, headers=headers)
 
 
@@ -193,7 +193,10 @@ def of_error(error: QuorateError) -> Problem:
 
 
 def of_failure(error: Exception, what: str, log: logging.Logger) -> Problem:
-    """*error* as a problem. An unexpected error becomes a 500, and is logged as "*what* failed"."""
+    """Convert *error* to a `Problem`.
+
+    An unexpected error becomes a 500 response, and is logged as "*what* failed".
+    """
     if isinstance(error, Problem):
         return error
     problem = of_error(error) if isinstance(error, QuorateError) else _unexpected()
@@ -211,13 +214,16 @@ def of_http(error: web.HTTPException, request: web.BaseRequest) -> Problem:
 
 
 def upgrade_pending(what: str) -> Problem:
-    """The problem for something that nodes of an earlier version could not read in the log."""
+    """Build the error response for a feature that requires a cluster upgrade.
+
+    Nodes that run an earlier version could not read the feature's log entries.
+    """
     steps = "first install this version on all nodes, then run `quorate cluster upgrade`"
     return Problem("upgrade_pending", f"{what} cannot be used yet: {steps}")
 
 
 def too_large(limit: int) -> Problem:
-    """The problem for a body of more than *limit* bytes."""
+    """Build the error response for a request body larger than *limit* bytes."""
     return Problem("too_large", f"the body exceeds the limit of {limit:,} bytes")
 
 

@@ -76,7 +76,8 @@ CONSISTENCY = Field(
 MIN_INDEX = Field(
     "min_index",
     _check_index,
-    "Read a state at least as new as this `Quorate-Applied-Index` of an earlier response.",
+    "The read reflects at least this log index. Pass the `Quorate-Applied-Index` header of an "
+    "earlier response.",
 )
 LIMIT = Field(
     "limit",
@@ -157,7 +158,7 @@ def log_page(query: Mapping[str, object]) -> LogPage:
 
 
 def listing(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    """Read the filters, the page and the consistency for a list of tasks."""
+    """Parse the query parameters for listing tasks: filters, pagination and read consistency."""
     members = LISTING.read(task_filters.parameters(query))
     wanted = task_filters.filter_of(members)
     members.close()
@@ -166,7 +167,7 @@ def listing(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
 
 
 def failure_listing(query: Mapping[str, object]) -> tuple[ListFailures, int, Reading]:
-    """Read the filters, the length and the consistency for a list of failures."""
+    """Parse the query parameters for listing failures: filters, `limit` and read consistency."""
     members = FAILURE_LISTING.read(task_filters.parameters(query))
     wanted = task_filters.filter_of(members)
     members.close()
@@ -175,23 +176,23 @@ def failure_listing(query: Mapping[str, object]) -> tuple[ListFailures, int, Rea
 
 
 def roster(query: Mapping[str, object]) -> tuple[ListWorkers, Reading]:
-    """Read the page and the consistency for a list of workers. The default size is the maximum."""
+    """Parse the query parameters for listing workers. The page size defaults to the maximum."""
     members = _read(ROSTER, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListWorkers(limit=limit, cursor=members.get(WORKER_CURSOR, None)), _reading(members)
 
 
 def queue_listing(query: Mapping[str, object]) -> tuple[ListQueues, Reading]:
-    """Read the page and the consistency for a list of queues. The default size is the maximum."""
+    """Parse the query parameters for listing queues. The page size defaults to the maximum."""
     members = _read(QUEUE_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListQueues(limit=limit, cursor=members.get(QUEUE_CURSOR, None)), _reading(members)
 
 
 def schedule_listing(query: Mapping[str, object]) -> tuple[ListSchedules, Reading]:
-    """Read the page and the consistency for a list of schedules.
+    """Parse the query parameters for listing schedules.
 
-    The default size is the maximum.
+    The page size defaults to the maximum.
     """
     members = _read(SCHEDULE_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
@@ -199,14 +200,14 @@ def schedule_listing(query: Mapping[str, object]) -> tuple[ListSchedules, Readin
 
 
 def limit_listing(query: Mapping[str, object]) -> tuple[ListLimits, Reading]:
-    """Read the page and the consistency for a list of limits. The default size is the maximum."""
+    """Parse the query parameters for listing limits. The page size defaults to the maximum."""
     members = _read(LIMIT_LISTING, query)
     limit = _limit(members, LIST_LIMIT_MAX)
     return ListLimits(limit, members.get(LIMIT_CURSOR, None)), _reading(members)
 
 
 def dead_listing(query: Mapping[str, object]) -> tuple[ListDead, Reading]:
-    """Read the filters, the page and the consistency for a list of dead letters."""
+    """Parse the query for listing dead letters: filters, pagination and read consistency."""
     members = _read(DEAD_LISTING, query)
     dead = ListDead(
         queue=members.get(QUEUE, None),
@@ -224,7 +225,7 @@ def task_reading(query: Mapping[str, object]) -> tuple[float, Reading]:
 
 
 def reading(query: Mapping[str, object]) -> Reading:
-    """How fresh a read must be; no other parameter is allowed."""
+    """Parse the read consistency parameters, and reject any other query parameter."""
     return _reading(_read(READING, query))
 
 
@@ -235,7 +236,7 @@ def nothing(query: Mapping[str, object]) -> None:
 
 
 def cursor_text(list_: str, cursor: int | str | None) -> str | None:
-    """A cursor as clients get it: opaque, so that its meaning may change."""
+    """Encode a pagination cursor. Clients must treat it as opaque, so its format can change."""
     if cursor is None:
         return None
     return f"{list_}{cursor}" if isinstance(cursor, str) else f"{list_}{cursor:x}"

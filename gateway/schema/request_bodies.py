@@ -77,7 +77,7 @@ BACKOFF_MEMBERS = Shape("Backoff", INITIAL, MULTIPLIER, MAX, JITTER, what="backo
 ID = Field(
     "id",
     field_types.uuid,
-    "A UUID of your choice. Repeating the id and the body returns the same task.",
+    "A UUID of your choice. Resubmitting the same id and body returns the existing task.",
 )
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
@@ -123,7 +123,7 @@ META = Field(
 IDEMPOTENCY_KEY = Field(
     "idempotency_key",
     field_types.text(characters_max=255),
-    "For 24 hours, repeating the key and the body returns the same task.",
+    "Resubmitting the same key and body within 24 hours returns the existing task.",
 )
 
 ARGUMENT = Field(
@@ -172,9 +172,8 @@ KEY = Field(
 KEY_ON_FAILURE = Field(
     "key_on_failure",
     field_types.one_of({"continue": False, "hold": True}),
-    "What the next tasks with the same `key` do if all attempts of this task fail: they run "
-    "(`continue`), "
-    "or they wait until this task is retried or deleted (`hold`).",
+    "What happens to later tasks with the same `key` if all attempts of this task fail. With "
+    "`continue`, they run. With `hold`, they wait until this task is retried or deleted.",
     default="continue",
 )
 TENANT = Field(

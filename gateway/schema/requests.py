@@ -50,11 +50,12 @@ class Wanted(NamedTuple):
 
 
 class Offering(NamedTuple):
-    """A worker's offer over `/connect`: how many tasks it runs, and which leases it holds."""
+    """A worker's request for tasks over `/connect`, with its slot count and current leases."""
 
     epoch: int
     slots: int
-    lease_tokens: tuple[int, ...] | None  # None: it holds all leases sent on this connection.
+    # None means that the worker holds every lease that was sent on this connection.
+    lease_tokens: tuple[int, ...] | None
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
 
 
@@ -95,7 +96,7 @@ def wanted(body: object) -> Wanted:
 
 
 def offering(body: object) -> Offering:
-    """A worker's offer over `/connect`."""
+    """Parse the message in which a worker offers its slots over `/connect`."""
     members = worker_bodies.OFFER.read(body)
     members.close()
     ahead = tuple((members.get(worker_bodies.AHEAD, None) or {}).items())
@@ -114,7 +115,7 @@ def heartbeat(body: object, *, worker_id: str, node: str, rules: int = 0) -> Hea
 
 
 def complete(body: object, *, task_id: str, written_in: Format) -> Complete:
-    """The result of an attempt; null if omitted."""
+    """Parse a request to complete a task. The result defaults to null."""
     members = worker_bodies.COMPLETION.read(body)
     members.close()
     written = bounded(encode(members.get(worker_bodies.RESULT, None), written_in), "result")
@@ -122,7 +123,7 @@ def complete(body: object, *, task_id: str, written_in: Format) -> Complete:
 
 
 def fail(body: object, *, task_id: str, rules: int = 0) -> Fail:
-    """The failure of an attempt, and whether to retry."""
+    """Parse a worker's report of a failed attempt, including whether the task may be retried."""
     members = worker_bodies.FAILURE.read(body)
     members.close()
     error = members[worker_bodies.ERROR]
@@ -149,7 +150,7 @@ def release(body: object, *, task_id: str) -> Release:
 
 
 def report(body: object, *, task_id: str, written_in: Format) -> Report:
-    """The progress of an attempt, which may be any value."""
+    """Parse a worker's progress report. The progress may be any value."""
     members = worker_bodies.REPORT.read(body)
     members.close()
     written = bounded(encode(members[worker_bodies.PROGRESS], written_in), "progress")
@@ -157,7 +158,7 @@ def report(body: object, *, task_id: str, written_in: Format) -> Report:
 
 
 def retry_dead(body: object, *, operation_id: str) -> RetryDead:
-    """Which dead letters to retry; all if there is no filter."""
+    """Parse a request to retry dead letters. Without a filter, it selects all of them."""
     members = request_bodies.DEAD_FILTER.read(body)
     members.close()
     queue, type_ = (

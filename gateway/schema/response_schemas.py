@@ -91,7 +91,7 @@ _TASK_MEMBERS: Mapping[str, Schema] = {
     "waiting_for": {
         "anyOf": [
             {"enum": [*WAITING_FOR, None]},
-            {"type": "string", "pattern": "^limit:", "description": "The limit with this name."},
+            {"type": "string", "pattern": "^limit:", "description": "`limit:` and a limit name."},
         ]
     },
     "waiting_detail": or_null(TEXT),
@@ -123,7 +123,7 @@ SUBMITTED_TASK = Answer(
             },
             "success": TRUE,
             "task_id": ID,
-            "duplicate": {**TRUE, "description": "An earlier request has submitted the task."},
+            "duplicate": {**TRUE, "description": "The task had already been submitted."},
         },
         "required": ["id", "status", "success", "task_id"],
     },
@@ -151,13 +151,13 @@ FAILURES = Answer(
                 last_task_id=ID,
                 steps={
                     **list_of(COUNT),
-                    "description": "Number of tasks that failed in each step.",
+                    "description": "Number of failed tasks in each interval of `step_seconds`.",
                 },
             )
         ),
         count=COUNT,
-        others={**COUNT, "description": "Number of failed tasks in groups beyond `limit`."},
-        until={**TIME, "description": "End of the last step in `steps`."},
+        others={**COUNT, "description": "Number of failed tasks in the groups cut off by `limit`."},
+        until={**TIME, "description": "End of the last interval in `steps`."},
         step_seconds=COUNT,
     ),
 )
@@ -181,7 +181,7 @@ TIMELINE = Answer(
         count=COUNT,
         dropped={
             **COUNT,
-            "description": "Number of events removed between the first and the second in `events`.",
+            "description": "Number of events dropped between the first two items of `events`.",
         },
     ),
 )
@@ -297,7 +297,7 @@ WORKER = Answer(
         blocked_slots=COUNT,
         current_tasks=list_of(ID),
         running=list_of(object_of(id=ID, type=TEXT, started_at=or_null(TIME))),
-        leased_ahead={**COUNT, "description": "Number of tasks that wait in it for a slot."},
+        leased_ahead={**COUNT, "description": "Number of prefetched tasks waiting for a slot."},
         tasks_processed=COUNT,
         attempts_failed={
             **COUNT,
@@ -363,7 +363,7 @@ _SCHEDULE_MEMBERS: Mapping[str, Schema] = {
     "next": {**list_of(TIME), "description": "The next due times, five at most."},
     "queued": {
         **or_null(TIME),
-        "description": "The due time of the task that waits until an earlier one has ended.",
+        "description": "Due time of the run that is waiting for the previous task to end.",
     },
     "last": or_null(
         object_of(
@@ -375,11 +375,11 @@ _SCHEDULE_MEMBERS: Mapping[str, Schema] = {
     "submitted": {**COUNT, "description": "Number of tasks."},
     "missed": {
         **COUNT,
-        "description": "Number of due times without a task because of an outage or a pause.",
+        "description": "Number of scheduled runs missed because of an outage or a pause.",
     },
     "skipped": {
         **COUNT,
-        "description": "Number of due times without a task because an earlier task had not ended.",
+        "description": "Number of scheduled runs skipped because an earlier task had not ended.",
     },
 }
 SCHEDULE = Answer("Schedule", object_of(**_SCHEDULE_MEMBERS))

@@ -13,25 +13,31 @@ from collections.abc import Iterable, Sequence
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.queries import Progress, QueueView, TaskView
 
-ANSWER_BYTES_MAX = 7 << 20  # Encoding can grow this to at most 16 MiB, the size limit of a message.
-_AROUND_BYTES_MAX = 2 << 10  # Limit for the field names, ids, numbers and times of one task.
+# The maximum size of a response before encoding. Once encoded, such a response still fits into the
+# message size limit of 16 MiB.
+ANSWER_BYTES_MAX = 7 << 20
+# An upper bound on each task's overhead: field names, ids, numbers and timestamps.
+_AROUND_BYTES_MAX = 2 << 10
 _HEADER_BYTES_MAX = 9
 
 
 def leases_fitting(leases: Sequence[Lease], progress: Iterable[Progress], bytes_max: int) -> int:
-    """How many of the first *leases* fit into *bytes_max* with their progress; at least one."""
+    """Count how many *leases*, taken in order, fit into *bytes_max*. The first always counts.
+
+    The size of a lease includes the task's progress report.
+    """
     reported = {each.lease_token: each for each in progress}
     sizes = (_lease_bytes_max(lease, reported.get(lease.token)) for lease in leases)
     return fitting_count(sizes, bytes_max)
 
 
 def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
-    """How many of the first *tasks* fit into *bytes_max*; at least one, which always fits."""
+    """Count how many *tasks*, taken in order, fit into *bytes_max*. One task always fits."""
     return fitting_count(map(_task_bytes_max, tasks), bytes_max)
 
 
 def fitting_count(sizes: Iterable[int], bytes_max: int) -> int:
-    """How many of the first records with these *sizes* fit; at least one."""
+    """Count how many *sizes*, taken in order, fit into *bytes_max*. The first always counts."""
     count = total = 0
     for size in sizes:
         total += size
@@ -78,7 +84,7 @@ def _stored_bytes(payload: bytes | None) -> int:
 
 
 def queues_fitting(queues: Iterable[QueueView]) -> int:
-    """How many of the first *queues* fit into a response."""
+    """Count how many *queues*, taken in order, fit into one response."""
     weights = (queue.settings.tenant_weights for queue in queues)
     sizes = (
         _AROUND_BYTES_MAX + sum(_text_bytes_max(tenant) + _HEADER_BYTES_MAX for tenant, _ in each)

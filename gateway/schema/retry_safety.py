@@ -12,7 +12,7 @@ from enum import StrEnum
 
 
 class Retry(StrEnum):
-    """When a request can be repeated."""
+    """The condition under which a request is safe to retry."""
 
     ALWAYS = "always"
     IF_NAMED = "if named"  # Only if the request has an id or idempotency key.
@@ -42,7 +42,7 @@ READS = frozenset(
         *("cluster", "cluster_log", "cluster_history", "nodes"),
     }
 )
-# These requests name what they change, so a second one changes nothing more.
+# These requests are idempotent, because each one identifies exactly what it changes.
 _NAMED = frozenset(
     {
         *("cancel", "complete", "fail", "release", "progress", "pause_queue", "resume_queue"),
@@ -59,7 +59,7 @@ _RETRIES = {
 
 
 def retry_of(route: str) -> Retry:
-    """When a request to the route of this name can be repeated."""
+    """Return the condition under which a request to *route* is safe to retry."""
     return _RETRIES.get(route, Retry.NEVER)
 
 

@@ -70,7 +70,8 @@ EVERY = Field(
 TIMEZONE = Field(
     "timezone", Check(_read_zone, _zone_text.schema), "Time zone of `cron`.", default="UTC"
 )
-# Only a digest of `unique_key` is kept, so a schedule could not show it.
+# Task fields that schedules do not accept. `unique_key` is excluded because only its digest is
+# stored, so the API could not return the key with the schedule.
 _NOT_IN_SCHEDULES = ("id", "delay", "run_at", "idempotency_key", "unique_key")
 SCHEDULED_TASK = Shape(
     "ScheduledTask",
@@ -82,15 +83,15 @@ TASK = Field("task", SCHEDULED_TASK.nested(), "The task to submit.", is_required
 OVERLAP = Field(
     "overlap",
     field_types.one_of({each.value: each for each in Overlap}),
-    "What happens when a task is due but the last one has not ended: `skip` the new task, `allow` "
-    "both, `queue` one new task until the last one has ended, or `replace` the last task, which "
-    "cancels it.",
+    "What to do if a task is due before the previous one has ended. `skip` omits the new task. "
+    "`allow` runs both. `queue` holds one new task until the previous one ends. `replace` cancels "
+    "the previous task and submits the new one.",
     default=Overlap.SKIP.value,
 )
 CATCH_UP = Field(
     "catch_up",
     field_types.one_of({each.value: each for each in CatchUp}),
-    "Which of the tasks that were due during an outage or a pause are submitted late: the "
+    "Which missed tasks to submit after an outage or a pause: the "
     "`latest`, `all` (the newest 100), or `none`.",
     default=CatchUp.LATEST.value,
 )
@@ -143,8 +144,8 @@ def put(body: object, name: str, standard: SubmitDefaults, written_in: Format) -
     _check_timing(members)
     members.close()
     where = f"{TASK.name}."
-    # Schedules exist only from version `SCHEDULES_FROM` of the rules on. So the task may use all
-    # fields of that version.
+    # A cluster that supports schedules runs at least state machine version `SCHEDULES_FROM`, so
+    # the task may use any field that this version supports.
     rules = SCHEDULES_FROM
     task = submissions.scheduled_task(members[TASK], standard, written_in, rules, where=where)
     timing = Timing(
@@ -177,14 +178,14 @@ def _check_timing(members: Members) -> None:
 
 
 def note_of(body: object) -> str | None:
-    """The note of a pause."""
+    """Return the optional note from a request to pause a schedule."""
     members = PAUSE.read(body)
     members.close()
     return members.get(NOTE, None)
 
 
 def run(body: object, name: str) -> RunSchedule:
-    """The task to submit now."""
+    """Parse a request to submit a schedule's task immediately."""
     members = RUN.read(body)
     members.close()
     return RunSchedule(name, members.get(RUN_ID, "") or new_id())
@@ -226,7 +227,8 @@ def _task(definition: Definition) -> dict[str, object]:
     kind = definition.kind
     policy = kind.policy
     extras = definition.extras or NO_EXTRAS
-    options = {  # In the order of `TYPE_OPTIONS`, like the bits of `left_out`.
+    # The order must match `TYPE_OPTIONS`, because the bits of `left_out` use that order.
+    options = {
         "queue": kind.queue,
         "priority": kind.priority,
         "max_attempts": policy.max_attempts,
@@ -268,5 +270,5 @@ def _next(view: ScheduleView) -> Sequence[int]:
 
 
 def fitting(views: Sequence[ScheduleView]) -> int:
-    """How many of the first *views* fit into a response."""
+    """Count how many schedules, from the start of *views*, fit into one response."""
     return fitting_count((definition_bytes(view.definition) for view in views), ANSWER_BYTES_MAX)

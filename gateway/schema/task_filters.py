@@ -1,4 +1,4 @@
-"""The filters of tasks: query parameters of lists, and members of the bodies of bulk actions."""
+"""Task filters, used as query parameters for listings and as body fields for bulk actions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _check_date() -> Check[int]:
             day_ms = timestamps.parse_day(value)
             if day_ms is not None:
                 return day_ms
-            # The + in 2030-01-31T12:00:00+01:00 means a space if a URL does not escape it.
+            # URL decoding turns an unescaped + into a space. Restore the + in offsets like +01:00.
             value = _PLUS_LOST.sub(r"+\1", value)
         return field_types.instant(value)
 
@@ -130,7 +130,10 @@ OPERATION_ID = Field(
 
 
 def _action(name: str, *statuses: TaskStatus) -> Shape:
-    """The body of an action on tasks with these statuses: some filters, or `all`."""
+    """Build the request schema for a bulk action on tasks with these *statuses*.
+
+    The body must contain either filters or `all`.
+    """
     status = field_types.one_of({status.value: status for status in statuses})
     fields = (Field(STATUS.name, status, STATUS.says), *_MEMBERS)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
@@ -162,7 +165,7 @@ class Request(NamedTuple):
 
 
 def parameters(query: Mapping[str, object]) -> dict[str, object]:
-    """The query with all its `meta.NAME` parameters as one object."""
+    """Return *query* with its `meta.NAME` parameters merged into a single `meta` object."""
     others = {name: text for name, text in query.items() if not name.startswith(_META_PREFIX)}
     if len(others) == len(query):
         return others

@@ -36,7 +36,10 @@ def parse_day(written: str) -> int | None:
 
 
 def missing_part(written: str) -> str | None:
-    """The day or clock time that has the right form but does not exist, such as 2030-02-30."""
+    """Return the date or time in *written* that is well-formed but impossible, or None.
+
+    An example is 2030-02-30.
+    """
     day, clock = written[:10], written[11:]
     if _PATTERN.fullmatch(f"{day}T00:00:00Z") and parse_day(day) is None:
         return day
@@ -44,11 +47,15 @@ def missing_part(written: str) -> str | None:
 
 
 def written(unix_ms: int | None) -> str | None:
-    """The time in UTC with milliseconds, or None. The latest is the end of the year 9999."""
+    """Format *unix_ms* as a UTC timestamp with milliseconds. Return None for None.
+
+    Later times than RFC 3339 allows are capped at the end of the year 9999.
+    """
     return None if unix_ms is None else _written(unix_ms)
 
 
-@lru_cache(maxsize=1024)  # Cached: all changes by one log entry have the same time.
+# Caching helps because all changes made by one log entry share a timestamp.
+@lru_cache(maxsize=1024)
 def _written(unix_ms: int) -> str:
     moment = _EPOCH + timedelta(milliseconds=min(unix_ms, _CALENDAR_END_MS))
     return moment.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"

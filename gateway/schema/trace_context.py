@@ -8,15 +8,20 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-TRACESTATE_FROM = 3  # From this rules version on, all nodes can separate the two headers.
-_TRACESTATE_CHARACTERS_MAX = 512  # The standard asks to propagate at least 512 (§3.3.1.5).
+# The first state machine version in which all nodes can split a stored trace context into
+# `traceparent` and `tracestate`.
+TRACESTATE_FROM = 3
+# The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
+_TRACESTATE_CHARACTERS_MAX = 512
 _TRACEPARENT = re.compile(
     r"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}"
 )
 
 
 def read(headers: Mapping[str, str], rules: int) -> str | None:
-    """The caller's trace context, to be stored. *rules* is the version of the rules in force.
+    """Return the request's trace context in the form that is stored with the task.
+
+    *rules* is the state machine version that the cluster currently uses.
 
     A malformed header is ignored, as the standard demands (§3.2, §3.3).
     """

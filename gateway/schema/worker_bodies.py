@@ -28,7 +28,9 @@ from quorate.gateway.schema.request_bodies import (
     check_type,
 )
 
-EPOCH_MAX = (1 << 62) - 1  # The highest epoch of an offer; the state machine gets it doubled.
+# The highest sequence number (epoch) that a worker's offer of slots may have. The gateway doubles
+# this number before passing it to the state machine.
+EPOCH_MAX = (1 << 62) - 1
 # Maximum number of tokens in a heartbeat, including the tokens of lost leases.
 LEASES_NAMED_MAX = 10 * SLOTS_MAX
 
@@ -88,7 +90,7 @@ REQUEST_ID = Field(
 HELD = Field(
     "lease_tokens",
     _check_tokens,
-    "Tokens of the leases that the worker holds. Leases that are missing here are sent again.",
+    "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
 WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD)
 
@@ -106,7 +108,7 @@ EPOCH = Field(
     *(
         "epoch",
         field_types.integer(1, EPOCH_MAX),
-        "Number of the offer; must increase with every offer of the worker.",
+        "Sequence number of this offer. The worker must increase it with every offer.",
     ),
     is_required=True,
 )
@@ -123,7 +125,7 @@ AHEAD = Field(
     field_types.object_of(
         check_type, field_types.integer(1, SLOTS_MAX), entries_max=AHEAD_TYPES_MAX
     ),
-    "By task type: how many tasks the worker accepts beyond its slots.",
+    "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
 OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD)
 
@@ -140,9 +142,9 @@ COMPLETION = Shape("Completion", LEASE_TOKEN, RESULT)
 STARTED = Field(
     "started",
     field_types.boolean,
-    "`false` if the handler was not started because the task does not fit this worker's program. "
-    "This does not count as an attempt. For ten minutes the task is tried again, by another worker "
-    "if one has a free slot.",
+    "`false` if the handler never started because the task is incompatible with this worker's "
+    "code. This does not count as an attempt. The task is retried for up to ten minutes, on "
+    "another worker if one has a free slot.",
     default=True,
 )
 EXCEPTION_BYTES_MAX = 32 << 10
@@ -170,7 +172,7 @@ REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 
 
 def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
-    """The items of a batch, with their results packed."""
+    """Validate a batch of task completions, and encode each result as msgpack."""
     if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
         given = f"{len(value)} items" if type(value) is list else f"{value!r:.64}"
         raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
@@ -192,7 +194,7 @@ def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
 
 RESULTS = Field(
     *("results", field_types.Check(_results, {"type": "array"})),
-    "For each task a list of its id, its lease token and its result.",
+    "One `[task id, lease token, result]` list for each task.",
     is_required=True,
 )
 COMPLETIONS = Shape("Completions", RESULTS)

@@ -1,8 +1,8 @@
 """Whether this process records traces, and with which tracer provider.
 
-A tracer provider that the program has set comes first. Without one, the standard `OTEL_*` variables
-decide. If they are not set either, OpenTelemetry is not imported, and a call to this module takes
-less than a microsecond.
+A tracer provider set by the application takes precedence. Otherwise, the standard `OTEL_*`
+environment variables configure tracing. If they are not set either, OpenTelemetry is not imported,
+and a call to this module takes less than a microsecond.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _CONFIGURING = (_EXPORTER, "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TR
 
 
 def is_configured(variables: Mapping[str, str] = os.environ) -> bool:
-    """Whether *variables* ask for traces."""
+    """Whether the environment *variables* enable tracing."""
     if variables.get("OTEL_SDK_DISABLED", "").strip().lower() == "true":
         return False
     if variables.get(_EXPORTER, "").strip().lower() == "none":
@@ -39,18 +39,21 @@ def is_configured(variables: Mapping[str, str] = os.environ) -> bool:
 
 
 class Choice:
-    """What records spans in this process: the program's provider or Quorate's own."""
+    """Chooses this process's tracer provider: either the application's or Quorate's own."""
 
     def __init__(self, own: Spans | None = None) -> None:
-        """Use *own* if the program has set no provider. If *own* is None, the variables decide."""
+        """Use *own* unless the application has set a tracer provider.
+
+        If *own* is None, the `OTEL_*` environment variables determine whether to create one.
+        """
         self._lock = threading.Lock()
         self._of_program: Spans | None = None
         self._own = own
-        self._is_decided = own is not None  # Whether the variables have been read.
-        self.is_off = False  # Whether the variables disable traces.
+        self._is_decided = own is not None  # Whether the `OTEL_*` variables have been read.
+        self.is_off = False  # Whether tracing is off according to the `OTEL_*` variables.
 
     def spans(self) -> Spans | None:
-        """Return what records spans; None if nothing does."""
+        """Return the span recorder, or None if tracing is off."""
         provider = _provider_of_program()
         if provider is not None:
             if self._of_program is None or self._of_program.provider is not provider:
@@ -61,7 +64,7 @@ class Choice:
         return self._own
 
     def decide(self, service: str | None, instance: str | None) -> None:
-        """Create a provider if the variables ask for it. Only the first call has an effect."""
+        """Create a provider if `OTEL_*` variables enable tracing. Later calls do nothing."""
         with self._lock:
             if self._is_decided:
                 return
@@ -71,9 +74,9 @@ class Choice:
             self._is_decided = True
 
     def finish(self) -> None:
-        """End the provider that the variables asked for."""
+        """Shut down Quorate's own tracer provider, if there is one."""
         if self._own is not None:
-            # This is a provider of the SDK, because `_created` has made it.
+            # `_created` always uses the SDK's provider class, which has a `shutdown` method.
             provider: Any = self._own.provider
             provider.shutdown()
 
@@ -82,15 +85,15 @@ _choice = Choice()
 
 
 def active() -> Spans | None:
-    """Return what records this process's spans; None if it records no traces."""
-    # Without traces, this call must be as fast as possible.
+    """Return this process's span recorder, or None if tracing is off."""
+    # Fast path for when tracing is off.
     if _choice.is_off and _API not in sys.modules:
         return None
     return _choice.spans()
 
 
 def start(service: str, instance: str) -> None:
-    """Let a process of Quorate, such as a worker, record traces if it is configured.
+    """Start tracing in a Quorate process, such as a worker, if tracing is configured.
 
     The whole process uses the same provider, so that handlers can add spans. If a module of the
     user has set another provider, that one is used. *service* applies if `OTEL_SERVICE_NAME` is not
@@ -153,7 +156,7 @@ def _created(service: str | None, instance: str | None) -> Spans | None:
     except ImportError as error:
         log.warning("no traces are recorded: %s; install quorate[tracing]", error)
         return None
-    except Exception as error:  # noqa: BLE001 - A wrong variable must not stop a task.
+    except Exception as error:  # noqa: BLE001 - Invalid tracing settings must not stop a task.
         log.warning("no traces are recorded: %s", error)
         return None
     spans: Spans = _load("spans").Spans(provider)

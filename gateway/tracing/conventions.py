@@ -65,7 +65,7 @@ def committed(answer: Mapping[str, Any], index: str | None) -> Attributes:
 
 
 def attempt(lease: Mapping[str, Any], operation: str) -> Attributes:
-    """The attributes of the `wait` or the `run` of a leased task."""
+    """Return the attributes for a leased task's `wait` or `run` span."""
     attributes = _QUORATE | {
         OPERATION: operation,
         DESTINATION: lease["queue"],

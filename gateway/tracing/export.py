@@ -22,7 +22,7 @@ from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 
 from quorate.gateway.client.threads import start_thread
 
-END_SECONDS = 2.0  # How long the last spans may delay the end of the process.
+END_SECONDS = 2.0  # The longest time to spend sending the remaining spans at process exit.
 
 log = logging.getLogger(__name__)
 
@@ -38,9 +38,9 @@ class Export(SpanProcessor):
         batch_max: int,
         waiting_max: int,
     ) -> None:
-        """Send up to *batch_max* spans at once, at the latest *delay_seconds* after their end.
+        """Send spans in batches of up to *batch_max*, within *delay_seconds* after they end.
 
-        With more than *waiting_max* spans that are not sent yet, new ones are dropped.
+        New spans are dropped while *waiting_max* spans are already waiting to be sent.
         """
         self._create_exporter = create_exporter
         self._delay_seconds = delay_seconds
@@ -66,7 +66,7 @@ class Export(SpanProcessor):
         self._is_failing = False
 
     def on_end(self, span: ReadableSpan) -> None:
-        """Take a span that has ended."""
+        """Queue a finished span for export."""
         if span.context is None or not span.context.trace_flags.sampled or self._is_closing:
             return
         if len(self._waiting) >= self._waiting_max:
@@ -80,7 +80,7 @@ class Export(SpanProcessor):
             self._is_due.set()
 
     def shutdown(self) -> None:
-        """Send the last spans, for up to `END_SECONDS`, unless the collector fails."""
+        """Send the remaining spans. Give up after `END_SECONDS`, or if the collector fails."""
         self._is_closing = True
         self._is_due.set()
         self._has_spans.set()
@@ -197,7 +197,7 @@ class _Silence(logging.Filter):
 
 @contextmanager
 def _silenced(exporter: type[SpanExporter], tell: Callable[[str], None]) -> Iterator[None]:
-    """Call *tell* with each warning that the exporter logs on this thread. The log gets none."""
+    """Redirect the exporter's warnings on this thread from the log to the callback *tell*."""
     loggers = [logging.getLogger(each.__module__) for each in exporter.__mro__]
     silence = _Silence(tell)
     for logger in loggers:

@@ -23,7 +23,7 @@ _PROTOCOLS = {"http/protobuf": "otlp_proto_http", "grpc": "otlp_proto_grpc"}
 def create(service: str | None, instance: str | None) -> TracerProvider:
     """Create a provider that sends its spans until the process ends.
 
-    *service* and *instance* describe the process, unless the variables do.
+    *service* and *instance* identify the process. `OTEL_*` environment variables override them.
 
     Raises:
         ImportError: an exporter is not installed.

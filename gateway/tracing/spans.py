@@ -90,11 +90,12 @@ class Commit:
     """The span of a submission that a node commits."""
 
     def __init__(self, span: Span, headers: Mapping[str, str]) -> None:
-        self.headers = headers  # The new trace context; empty if the request has its own.
+        # Headers with a new trace context. Empty if the request already had a trace context.
+        self.headers = headers
         self._span = span
 
     def describe(self, answer: Mapping[str, Any], index: str | None) -> None:
-        """Add attributes from the response to the submission."""
+        """Set the span's attributes from the submission's response."""
         self._span.set_attributes(conventions.committed(answer, index))
 
 
@@ -107,7 +108,7 @@ class RunSpan:
 
     @contextmanager
     def current(self) -> Iterator[None]:
-        """Make this the current span of the context, and of everything that is started in it."""
+        """Make this span current inside the `with` block, including for work started there."""
         with _current(self._context):
             yield
 
@@ -137,7 +138,7 @@ def _current(own: Context) -> Iterator[None]:
 
 @contextmanager
 def _ended(span: Span) -> Iterator[None]:
-    """End *span* together with the context. If an error leaves the context, the span records it."""
+    """End *span* when the `with` block exits. If the block raises, record the error."""
     try:
         yield
     except Exception as error:

@@ -10,7 +10,8 @@ import { actionButton, command, mark, p, rowButton, titled } from "../parts.js";
 import { mayStop, ofCluster, upToDate } from "../verdicts.js";
 import { disk, memory } from "./overview.js";
 
-const EVERY_MS = 1_000; // Often enough to see the logs grow.
+// Refresh often enough that the user can watch the logs grow.
+const EVERY_MS = 1_000;
 const ADD_MS = 65_000; // A node that has not caught up after a minute is not added.
 const KINDS = "leader_changed,node_suspended,node_resumed";
 

@@ -67,7 +67,7 @@ function used({ in_use: count, concurrency: most, per }) {
 	return [`${number(count)} of ${number(most)}`, count >= most && h("span.warn", " ! used up")];
 }
 
-/** `10 in 1 min` */
+/** Format a rate limit, such as `10 in 1 min`. */
 export const rated = ({ count, seconds, burst }) =>
 	`${number(count)} in ${duration(seconds)}${burst > 1 ? `, ${number(burst)} at once` : ""}`;
 

@@ -22,10 +22,13 @@ const ENTRIES = 100; // How many entries the first request reads.
 // entries. They stop after `MORE_MS`, because an entry can have 1,000 tasks.
 const MORE = 500;
 const MORE_MS = 250;
-const ENTRIES_MAX = 3_000; // The page keeps at most this many while new entries arrive.
+// The most entries that the page keeps as new ones arrive.
+const ENTRIES_MAX = 3_000;
 const AFTER = 8; // How many later entries are shown with a chosen entry.
-const STILL_MS = 60_000; // Entries never change, so a page of older ones is hardly ever outdated.
-const IDS = 3; // How many tasks a sentence names.
+// Pages of older entries are rarely refreshed, because log entries never change.
+const STILL_MS = 60_000;
+// The most tasks to list in the description of an entry.
+const IDS = 3;
 const COLUMNS = {
 	Entry: "n",
 	Term: "n",
@@ -236,7 +239,7 @@ function unchanged({ events }, commands, names) {
 const taskLink = (id, types) =>
 	h("a", { href: to(["tasks", id]), title: id }, brief(types?.get(id), 40), " ", shortId(id));
 
-/** `a, b and 7 more` */
+/** Format a shortened list, such as `a, b, c and 7 more`. */
 function listed(items, left = 0) {
 	const shown = items.slice(0, IDS);
 	const more = items.length - shown.length + left;
@@ -246,7 +249,7 @@ function listed(items, left = 0) {
 	];
 }
 
-/** One sentence for all events of the same kind, worker and error. */
+/** Describe an entry's events. Events with the same kind, worker and error share a sentence. */
 function changes({ events, term }, names, types) {
 	const alike = ({ kind, worker_id: id, node, error, task_id: task, queue, schedule }) =>
 		JSON.stringify([kind, id, node, error, !task && [queue, schedule]]);
@@ -278,6 +281,6 @@ function changes({ events, term }, names, types) {
 	});
 }
 
-/** A sentence with its `{names}` replaced. */
+/** Replace each `{placeholder}` in `sentence` with its entry in `values`. */
 const filled = (sentence, values) =>
 	sentence.split(/\{(\w+)\}/).map((part, at) => (at % 2 ? (values[part] ?? "a worker") : part));

@@ -25,7 +25,8 @@ const WAIT_SECONDS = 1; // The page asks why tasks wait only if they have waited
 const STUCK = 3; // How many queues are examined.
 const SAMPLE = 20; // How many tasks each request reads.
 const TYPES = 3; // How many failing types are examined.
-const SPANS = { 60: "ten minutes", 180: "half hour", 360: "hour" }; // By the number of steps.
+// Labels for the charts' time spans, keyed by the number of ten-second intervals.
+const SPANS = { 60: "ten minutes", 180: "half hour", 360: "hour" };
 const WORDS = {
 	good: "Healthy.",
 	warn: "Working, but look at this:",
@@ -200,7 +201,7 @@ function node({ id, url, cluster, error }) {
 	);
 }
 
-/** How long writes take. */
+/** Show how long a node's disk takes to sync a write. */
 export const disk = (cluster) =>
 	cluster.sync_seconds
 		? [`≤ ${duration(cluster.sync_seconds)}`, isSlow(cluster) && h("span.warn", " ! slow")]

@@ -82,7 +82,7 @@ const cells = (one) => [
 	buttons(one),
 ];
 
-/** `0 9 * * * Europe/Berlin` or `every 5 min`. */
+/** Describe when a schedule runs, such as `0 9 * * * Europe/Berlin` or `every 5 min`. */
 export const when = ({ cron, every, timezone }) =>
 	cron ? `${[cron].flat().join(" or ")} ${timezone}` : `every ${duration(every)}`;
 

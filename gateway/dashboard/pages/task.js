@@ -233,7 +233,10 @@ function timeline(one, { events, dropped }, { path, workers }) {
 	];
 }
 
-/** `submitted: received by node3 → appended by node1 → on a majority after 1.1 ms`. */
+/**
+ * Describe how a task was submitted, for example: `submitted: received by node3 → appended by node1
+ * → on a majority after 1.1 ms`.
+ */
 function submission({ received_by: receiver, appended_by: leader, commit_seconds: seconds }) {
 	const steps = [
 		receiver && `received by ${receiver}`,

@@ -1,4 +1,4 @@
-// The workers with a block for each slot, and a comparison of their code's versions.
+// The workers page. It draws each slot as a block, and compares the workers' code versions.
 
 import { change, part, read } from "../api.js";
 import { ask } from "../ask.js";
@@ -70,7 +70,7 @@ const busy = (listed) =>
 	`${number(sum(present(listed), (one) => one.current_tasks.length))} of ${number(sum(present(listed), (one) => one.slots))}`;
 const versionOf = (worker) => worker.code_version ?? UNSTATED;
 
-/** `34 active, 6 draining`. */
+/** Count the workers by status, such as `34 active, 6 draining`. */
 const states = (listed) =>
 	ORDER.map((state) => [listed.filter((worker) => worker.status === state).length, state])
 		.filter(([count]) => count)
@@ -190,7 +190,7 @@ const tags = (label, names, link) =>
 		names.map((name) => h(link ? "a" : "span", { class: "tag", href: link?.(name) }, name)),
 	);
 
-/** What runs, the most frequent type first: `3 × send-mail, resize-image`. */
+/** List the types of the running tasks, most frequent first: `3 × send-mail, resize-image`. */
 function kinds(running) {
 	const counts = new Map();
 	for (const { type } of running) counts.set(type, (counts.get(type) ?? 0) + 1);
