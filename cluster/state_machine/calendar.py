@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.state import State
 
-DATES_FROM = 3  # The first version of the rules in which dates are separate from delays.
+DATES_FROM = 3  # The first state machine version in which dates are separate from delays.
 
 
 def set_offset(state: State, command: SetCalendar) -> Noted:
@@ -36,7 +36,10 @@ def date_ms(state: State, wall_ms: int | None) -> int | None:
 
 
 def run_date_ms(state: State, task: Task) -> int | None:
-    """The date from which *task* may run. A date that was past at submission is not adjusted."""
+    """The calendar time from which *task* may run.
+
+    A time that was already in the past at submission is returned without the calendar offset.
+    """
     run_at_ms = task.run_at_ms
     if run_at_ms is None or task.is_dated or run_at_ms <= task.created.wall_ms:
         return run_at_ms
@@ -44,14 +47,14 @@ def run_date_ms(state: State, task: Task) -> int | None:
 
 
 def run_at_ms(state: State, task: Task) -> int | None:
-    """The wall time from which *task* may run, by the current calendar offset."""
+    """The wall time from which *task* may run, using the current calendar offset."""
     if task.run_at_ms is None or not task.is_dated:
         return task.run_at_ms
     return task.run_at_ms - state.calendar_offset_ms
 
 
 def set_expiry(state: State, task: Task) -> None:
-    """Start the time to live of *task* at its date, by the current calendar offset."""
+    """Make *task* expire at its start time plus its TTL, using the current calendar offset."""
     ttl_ms = task.kind.policy.ttl_ms
     begins_ms = run_at_ms(state, task)
     if ttl_ms is not None and begins_ms is not None:

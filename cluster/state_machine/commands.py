@@ -39,10 +39,10 @@ class Refusal(StrEnum):
     IDEMPOTENCY_FULL = "idempotency_full"  # Too many keys are remembered.
     TOO_LARGE = "too_large"  # A result, an error or a progress report is too large.
     CLUSTER_FULL = "cluster_full"  # Tasks use all the memory allowed.
-    UPGRADE_PENDING = "upgrade_pending"  # The command needs a later version of the rules.
+    UPGRADE_PENDING = "upgrade_pending"  # The command needs a later state machine version.
     SCHEDULE_UNKNOWN = "schedule_unknown"
     SCHEDULES_FULL = "schedules_full"  # There are too many schedules.
-    QUEUE_FULL = "queue_full"  # As many tasks wait in the queue as its `max_length` allows.
+    QUEUE_FULL = "queue_full"  # The queue has reached its `max_length`.
     LIMIT_UNKNOWN = "limit_unknown"
     LIMITS_FULL = "limits_full"  # There are too many limits.
 
@@ -134,8 +134,8 @@ class Offer(Command[Offered | Refused]):
     that were already granted under this epoch. If *slots* is higher than the number with which the
     worker registered, the registered number applies.
 
-    *ahead* has pairs of a type and a number. The worker gets tasks of that type even without a free
-    slot, until that many tasks wait in the worker.
+    *ahead* holds `(task type, count)` pairs for prefetching. The worker gets tasks of that type
+    even without a free slot, until that many tasks wait in the worker.
     """
 
     op: ClassVar[str] = "offer"
@@ -159,7 +159,7 @@ class Renewed(NamedTuple):
 class Heartbeat(Command[Renewed | Refused]):
     """Extend the session.
 
-    Leases that the heartbeat does not name are revoked if they are older than a heartbeat interval.
+    Leases that the heartbeat does not list are revoked if they are older than a heartbeat interval.
     *blocked_slots* is the number of slots that cannot take tasks, because their handlers do not
     stop, or because a handler blocks the whole worker.
     """
@@ -232,7 +232,7 @@ class BatchCompleted(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CompleteBatch(Command[BatchCompleted]):
-    """Do the same as a `Complete` for each result. Since version 3 of the rules."""
+    """Do the same as a `Complete` for each result. Since state machine version 3."""
 
     op: ClassVar[str] = "complete_batch"
     results: tuple[tuple[str, int, bytes], ...]  # Task id, lease token and result.
@@ -244,8 +244,8 @@ class CompleteBatch(Command[BatchCompleted]):
 class Fail(Command[Accepted | Refused]):
     """Count a failed attempt: retry after the backoff, or make the task a dead letter.
 
-    If the handler never *started* because the task does not fit the worker's program, the run does
-    not count as an attempt. The task is retried for some minutes, by another worker if possible.
+    If the handler never *started* because the task is incompatible with the worker's code, no
+    attempt is counted. The task is retried for several minutes, by another worker if possible.
     """
 
     op: ClassVar[str] = "fail"
@@ -350,7 +350,7 @@ class Resume(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class SetCalendar(Command[Noted]):
-    """Set the difference between calendar time and wall time, as a majority of clocks shows it."""
+    """Set the offset of calendar time from wall time, as measured by a majority of the nodes."""
 
     op: ClassVar[str] = "set_calendar"
     offset_ms: int
@@ -358,7 +358,7 @@ class SetCalendar(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class RaiseVersion(Command[Noted]):
-    """Switch to the rules of a later version, which every member supports."""
+    """Switch to a later state machine version, which every member supports."""
 
     op: ClassVar[str] = "raise_version"
     version: int
@@ -366,7 +366,7 @@ class RaiseVersion(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class Signed(Command[R_co]):
-    """Apply another command, and write into its events who sent it. Since version 3 of the rules.
+    """Apply another command, and write into its events who sent it. Since state machine version 3.
 
     An operation that the command starts also writes the name into its later events.
     """
@@ -380,7 +380,7 @@ class Signed(Command[R_co]):
 class NoteChange(Command[Noted]):
     """Add an event for a cluster change that has no command of its own, such as a new member.
 
-    Since version 3 of the rules.
+    Since state machine version 3.
     """
 
     op: ClassVar[str] = "note_change"
@@ -390,10 +390,10 @@ class NoteChange(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class SetTypeOptions(Command[Noted]):
-    """Replace the default options of the task types that a registering worker names.
+    """Replace the default options of the task types that a registering worker lists.
 
-    Types that are named without options lose the options that they had. Since version 3 of the
-    rules.
+    Types that are listed without options lose the options that they had. Since state machine
+    version 3.
     """
 
     op: ClassVar[str] = "set_type_options"

@@ -31,11 +31,11 @@ class Event(NamedTuple):
     attempt: int | None = None
     error: str | None = None
     node: str | None = None  # The node that the worker is connected to, or the new leader.
-    # The schedule that the event is about, or that submitted the task. Since version 3 of the
-    # rules: see `values_of_event`.
+    # The schedule that the event is about, or that submitted the task. Since state machine version
+    # 3: see `values_of_event`.
     schedule: str | None = None
     # The user who caused the event: the name of the user's access token. Like `schedule`, this
-    # field exists since version 3 of the rules.
+    # field exists since state machine version 3.
     by: str | None = None
 
     @property
@@ -47,7 +47,7 @@ class Event(NamedTuple):
 def values_of_event(event: Event) -> tuple[Any, ...]:
     """The values to pack.
 
-    The last two are left out if unset, as older programs do not know them.
+    The last two are left out if unset, as older releases do not know them.
     """
     if event.by is not None:
         return event

@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.tasks.task_index import PAGE_BITS, Page
 
 
 def check(state: State) -> Iterator[str]:
-    """One sentence per violated invariant."""
+    """Yield a message for each violated invariant."""
     for space in state.spaces.values():
         for page in space.listing.pages():
             yield from _page(page)

@@ -37,7 +37,7 @@ def check(machine: StateMachine) -> list[str]:
 
 
 def _memory(state: State) -> Iterator[str]:
-    """Memory and shared records are counted correctly, and equal kinds are one record."""
+    """The memory and reference counts are correct, and tasks of equal `Kind` share one record."""
     used = quota.bytes_used(state)
     if state.bytes_used != used:
         yield f"bytes_used is {state.bytes_used}, expected {used}"
@@ -50,7 +50,7 @@ def _memory(state: State) -> Iterator[str]:
     for _, task in _all_tasks(state):
         kind = task.kind
         if state.kinds.shared.get(kind.plain) is not kind:
-            yield f"task {task.id} has a copy of its kind"
+            yield f"task {task.id} has a copy of its kind instead of the shared record"
         space = state.spaces[kind.namespace]
         home = space.queues.by_name[kind.queue]
         if (kind.space, kind.home, kind.level) != (space, home, home.level(kind.priority)):
@@ -79,13 +79,13 @@ def _spaces(state: State) -> Iterator[str]:
         if there != len(space.tasks):
             yield f"{name}: {there} tasks by the counters, {len(space.tasks)} in the table"
         if sorted(space.workers.values(), key=by_number) != list(space.roster):
-            yield f"{name}: the roster does not match the workers in order"
+            yield f"{name}: the roster does not match the workers, or is out of order"
         active = sum(worker.status is WorkerStatus.ACTIVE for worker in space.workers.values())
         if tally.workers_active != active:
             yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
         listed = [task.id for task in space.listing]
         if listed != [task.id for task in sorted(space.tasks.values(), key=by_number)]:
-            yield f"{name}: the listing does not match the tasks in order"
+            yield f"{name}: the listing does not match the tasks, or is out of order"
 
 
 def _tasks(state: State) -> Iterator[str]:
@@ -180,7 +180,7 @@ def _members(state: State) -> Iterator[str]:
 
 
 def _suspects(state: State) -> Iterator[str]:
-    """A suspect runs alone, and waits only while no worker is free for it."""
+    """A task whose worker was lost runs alone, and waits only while no worker is free for it."""
     for worker in _all_workers(state):
         tasks = state.spaces[worker.namespace].tasks
         held = [tasks.get(task_id) for task_id in worker.leases.values()]
@@ -227,7 +227,7 @@ def _due(state: State) -> Iterator[str]:
     if sorted(timers) != [task.timer for task in state.timers]:
         yield "the timers do not match the tasks"
     if sorted(dated) != [task.timer for task in state.dated]:
-        yield "the dates do not match the tasks"
+        yield "the timers in state.dated do not match the tasks"
     if sorted(timeouts) != [by_timeout(task) for task in state.timeouts]:
         yield "the timeouts do not match the running tasks"
 

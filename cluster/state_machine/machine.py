@@ -59,7 +59,7 @@ from quorate.cluster.state_machine.tasks import (
 A = TypeVar("A")
 
 HASH_BYTES = 16
-SIGNED_FROM = 3  # The first version of the rules whose events say who caused them.
+SIGNED_FROM = 3  # The first state machine version whose events say who caused them.
 
 
 class Applied(NamedTuple):
@@ -96,7 +96,7 @@ class StateMachine:
 
     @property
     def version(self) -> int:
-        """The version of the rules in force."""
+        """The state machine version currently in use."""
         return self.state.machine_version
 
     @property
@@ -111,7 +111,7 @@ class StateMachine:
 
     @property
     def bytes_unended(self) -> int:
-        """The part of `bytes_used` that is not for ended tasks."""
+        """`bytes_used`, excluding the memory of ended tasks."""
         return self.state.bytes_used - self.state.bytes_ended
 
     @property
@@ -154,7 +154,7 @@ class StateMachine:
         cluster_time_ms: int,
         wall_time_ms: int,
     ) -> Applied:
-        """Apply the commands of an entry, then take the actions that are due at its times.
+        """Apply the commands of a log entry, then run the actions that are due at its timestamps.
 
         Neither clock goes backward: an earlier time is replaced by the newest one seen.
         """
@@ -204,7 +204,7 @@ class StateMachine:
     def seal(self, raw: bytes, outcome: bytes) -> None:
         """Add an entry and its packed outcome to the running `state_hash`."""
         running = blake2b(self.state_hash, digest_size=HASH_BYTES)
-        # With the length, the hash also shows where one part ends and the other begins.
+        # The length prefix makes the boundary between *raw* and *outcome* unambiguous.
         running.update(len(raw).to_bytes(8))
         running.update(raw)
         running.update(outcome)

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.state import Space
     from quorate.cluster.state_machine.tasks.durations import TypeDurations
 
-SLOTS_MAX: Final = 1_000  # The limit for a worker, so that one log entry can handle all its tasks.
-AHEAD_TYPES_MAX: Final = 100  # How many types a worker may ask to lease ahead.
+# The maximum number of slots per worker. It lets one log entry handle all of a worker's tasks.
+SLOTS_MAX: Final = 1_000
+AHEAD_TYPES_MAX: Final = 100  # How many task types a worker may prefetch.
 PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
 DELIVERIES_KILLED_MAX = 3  # A task fails when this many of its workers in a row were lost.
 
@@ -75,7 +76,7 @@ LOST: Final = WorkerStatus.LOST
 
 @dataclass(slots=True, eq=False)
 class Moment:
-    """A log entry's position and its two times, shared by everything that the entry changes."""
+    """The position and timestamps of a log entry, shared by all records that the entry changes."""
 
     index: int
     term: int
@@ -142,8 +143,8 @@ class SharedKind:
         self.tasks = 0  # How many tasks have this kind.
         # The wait and run times of this task type; None before the first run.
         self.durations: TypeDurations | None = None
-        # Where the pending tasks of this kind wait. The value is valid only while there are such
-        # tasks.
+        # The sub-queue or lane that holds the pending tasks of this kind. It is valid only while
+        # there are such tasks.
         self.head: Head | None = None
         # A cache of the gates that these tasks must pass, and the `FlowControl.version` of the
         # cache.
@@ -152,7 +153,7 @@ class SharedKind:
 
     @property
     def has_gates(self) -> bool:
-        """Whether a limit applies to these tasks: one that they name, or one of their queue."""
+        """Whether these tasks are subject to a named limit or to a limit of their queue."""
         home = self.home
         return len(self.limits) > 0 or home.gate is not None or home.tenant_gates is not None
 
@@ -215,7 +216,8 @@ class Run:
     error: str | None = None
     # Transitions after the submission, packed by `event_history.py`.
     timeline: tuple[Any, ...] = (0,)
-    is_suspect: bool = False  # The task's worker was lost, so it runs alone: see `suspects.py`.
+    # Whether the task must run in isolation because its worker was lost: see `suspects.py`.
+    is_suspect: bool = False
     # The numbers of the workers that could not start the task since its last attempt.
     unstarted_by: tuple[int, ...] = ()
     # The exceptions of the newest failed attempts, oldest first.
@@ -226,7 +228,7 @@ class Run:
 
 @dataclass(slots=True, eq=False)
 class Task:
-    """One task. It has few fields, to save memory: most of a million tasks only wait."""
+    """One task. It has few fields to save memory, since a million tasks may be waiting."""
 
     id: str
     payload: bytes
@@ -237,10 +239,11 @@ class Task:
     number: int  # Increases in the order of submission.
     turn: int = 0  # Sort key of waiting tasks, the lowest first: see `turn_of`.
     run_at_ms: int | None = None
-    expires_at_ms: int | None = None  # Wall time at which it expires if it still waits.
+    expires_at_ms: int | None = None  # Wall time at which the task expires if still waiting.
     # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
     is_dated: bool = False
-    has_key: bool = False  # Whether the task holds its key, so that others wait: see `keys.py`.
+    # Whether the task holds its key, which blocks other tasks with that key: see `keys.py`.
+    has_key: bool = False
     run: Run | None = None
     timer: int | None = None  # Next start, retry, expiry or removal, in wall time: a `due_key`.
 
@@ -253,13 +256,13 @@ def key_of(task: Task) -> str | None:
 # The order of waiting tasks. Tasks with a higher priority go first, and tasks with the same
 # priority go in order of arrival. Waiting makes up for a lower priority, so no task waits forever.
 
-# A task that arrived this much earlier, in cluster time, goes before a task of the next higher
-# priority.
+# Waiting this long, in cluster time, is worth as much as one priority level.
 AGEING_MS: Final = 300_000
-# A *place* is a unique number that is made from cluster time. A task gets a place when it becomes
-# pending, and a new one when it ends.
+# A *place* is a unique, increasing sequence number derived from cluster time. A task gets a place
+# when it becomes pending, and a new one when it ends.
 PLACES_PER_MS: Final = 1 << 20
-PLACE_STEP: Final = 1 << 4  # The distance between two places, larger than the number of priorities.
+# The minimum gap between two `place` numbers. It is larger than the number of priorities.
+PLACE_STEP: Final = 1 << 4
 _TURNS_PER_LEVEL: Final = AGEING_MS * PLACES_PER_MS + 1
 
 by_turn: Final = attrgetter("turn")
@@ -276,7 +279,7 @@ def turn_of(place: int, priority: int) -> int:
 
 
 def place_of(turn: int, priority: int) -> int:
-    """The place from which `turn_of` made this turn."""
+    """The inverse of `turn_of`: recover a task's arrival position from its sort key."""
     return turn + priority * _TURNS_PER_LEVEL
 
 
@@ -301,15 +304,15 @@ class Worker:
     types: tuple[str, ...]  # If empty, the worker accepts all types.
     tags: tuple[str, ...]
     slots: int
-    node: str  # The node that it is connected to, or that last received its heartbeat.
+    node: str  # The node that the worker is connected to, or that last received its heartbeat.
     status: WorkerStatus
     started_at_ms: int  # Wall time.
     last_heartbeat_ms: int  # Wall time.
     deadline_ms: int  # Cluster time at which the session is lost, or a lost worker is forgotten.
     leases: dict[int, str]  # Lease token -> task id, oldest lease first.
     epoch: int = 0  # The epoch of the newest offer; older offers are ignored.
-    free_slots: int = 0  # How many more tasks the newest offer allows.
-    is_standing: bool = False  # Whether a new task may replace each task that ends.
+    free_slots: int = 0  # How many more tasks the worker's latest `Offer` allows.
+    is_standing: bool = False  # Whether a freed slot is refilled without a new `Offer`.
     tasks_processed: int = 0
     number: int = 0  # Increases in the order of registration.
     asked: int = 0  # The slots stated in the newest offer.
@@ -319,13 +322,15 @@ class Worker:
     # The token of the worker's newest lease. Among equally loaded workers, the worker with the
     # lowest token gets the next task.
     newest_token: int = 0
-    is_silent: bool = False  # If true, it gets no tasks until it sends something.
-    is_reserved: bool = False  # If true, it gets no other task until it has run a suspect.
+    is_silent: bool = False  # If true, the worker gets no tasks until it sends a message.
+    # If true, the worker gets no other task until it has run a suspect task in isolation.
+    is_reserved: bool = False
     blocked_slots: int = 0  # How many slots cannot take tasks, according to the last heartbeat.
     code_version: str | None = None  # The version of the user's program, if the worker states it.
     attempts_failed: int = 0  # Failed attempts; `tasks_processed` includes them.
-    ahead: tuple[tuple[str, int], ...] = ()  # As stated in the newest offer: see `Offer`.
-    # Sort key in its worker group while it has free slots.
+    # How many tasks of each type the worker wants to prefetch: see `Offer`.
+    ahead: tuple[tuple[str, int], ...] = ()
+    # The worker's sort key in its worker group. It is set only while the worker has free slots.
     seat: tuple[int, int, int] | None = None
 
 

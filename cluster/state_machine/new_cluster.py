@@ -12,9 +12,10 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Moment
 
 LEAP = 1_000_000_000  # The new numbers are at least this much higher than those of the backup.
-# New numbers are derived from the current time, so they are also new if a backup is restored
-# several times. No cluster writes entries or gives leases faster than these numbers grow. An index
-# times 65,536 must stay below 2**63, because long polls derive their epochs from it.
+# The new log indexes and lease tokens are derived from the current time, so they are unused even if
+# a backup is restored several times. No cluster writes entries or gives leases faster than these
+# numbers grow. An index times 65,536 must stay below 2**63, because long polls derive their epochs
+# from it.
 ENTRIES_PER_MS = 10
 LEASES_PER_MS = 1_000
 

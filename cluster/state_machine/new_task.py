@@ -1,7 +1,7 @@
 """A task as it is submitted: its kind, its options, and what makes it unique.
 
 Plain data, like `model.py`. Logs and snapshots contain these records, so new fields are added at
-the end, and `values_of_kind` and `values_of_extras` leave them out for older programs.
+the end, and `values_of_kind` and `values_of_extras` leave them out for older releases.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ _PLAIN = Policy()
 
 
 class Kind(NamedTuple):
-    """What many tasks have in common. Equal kinds are decoded once and shared in memory."""
+    """The fields that many tasks have in common, such as type, queue and priority.
+
+    Equal `Kind` records are decoded once and shared in memory.
+    """
 
     type: str
     content_type: str  # The content type of the payload.
@@ -50,11 +53,11 @@ class Kind(NamedTuple):
     policy: Policy = _PLAIN
     requires: tuple[str, ...] = ()  # The tags that a worker must have, sorted.
     namespace: str = DEFAULT_NAMESPACE
-    # Older programs do not know the following fields, so `values_of_kind` omits them if unset.
+    # Older releases do not know the following fields, so `values_of_kind` omits them if unset.
     #
     # Options that the submitter did not set, one bit each, in the order of `TypeOptions`.
     left_out: int = 0
-    # The argument of the handler that the payload is for, if the submitter named one.
+    # The handler parameter that receives the payload, if the submitter specified one.
     argument: str | None = None
     # Metadata from the type's options; `meta` in `Extras` takes precedence.
     meta: tuple[tuple[str, str], ...] = ()
@@ -62,7 +65,7 @@ class Kind(NamedTuple):
     # of the type have replaced any of them.
     submitted: tuple[Any, ...] | None = None
     schedule: str | None = None  # The schedule that submitted the tasks.
-    tenant: str | None = None  # The tenants of a queue take turns.
+    tenant: str | None = None  # A queue is shared fairly between its tenants.
     # How many units of each limit a running task uses, sorted by the limit's name.
     limits: tuple[tuple[str, int], ...] = ()
     # Whether a failed task keeps its key until it is retried or removed.
@@ -81,19 +84,19 @@ _LATER_DEFAULTS = Kind("", "")[_KIND_FIELDS:]
 
 
 def values_of_kind(kind: Kind) -> tuple[Any, ...]:
-    """The values to pack. If no newer field is set, older programs can read them."""
+    """The values to serialize. Older releases can read them if no newer field is set."""
     return kind[:_KIND_FIELDS] if kind[_KIND_FIELDS:] == _LATER_DEFAULTS else kind
 
 
 def kind_as_submitted(kind: Kind) -> tuple[Any, ...]:
-    """The submitted values, without type options. Repeated submissions are recognized by them."""
+    """The values as submitted, before the type's defaults were applied. Used to detect repeats."""
     values: tuple[Any, ...] = kind[:_KIND_FIELDS]
     limits = kind.limits
     if kind.submitted is not None:
         *submitted, limits = kind.submitted
         values = (kind.type, kind.content_type, *submitted, kind.namespace)
     if kind.tenant is None and not limits and not kind.holds_key:
-        return values  # The same values as in programs that do not know these fields.
+        return values  # Match the result of older releases, which lack these three fields.
     return *values, kind.tenant, limits, kind.holds_key
 
 
@@ -116,7 +119,7 @@ class TypeOptions(NamedTuple):
 class Unique(NamedTuple):
     """How a unique task is compared with earlier tasks. If one is equal, no new task is added."""
 
-    digest: bytes  # From the gateway, the same for all tasks that count as equal.
+    digest: bytes  # A hash computed by the gateway. Tasks that count as equal have the same hash.
     among: UniqueAmong
     period_ms: int = 0  # For `UniqueAmong.RECENT`.
     in_queue: bool = True  # If true, only tasks in the same queue can be equal.
@@ -128,7 +131,7 @@ class Extras(NamedTuple):
     meta: tuple[tuple[str, str], ...] = ()
     traceparent: str | None = None
     submitted_by: str | None = None
-    # Older programs do not know the following fields, so `values_of_extras` omits them if unset.
+    # Older releases do not know the following fields, so `values_of_extras` omits them if unset.
     #
     # Tasks with the same key in the same queue run one at a time, in order.
     key: str | None = None
@@ -149,7 +152,7 @@ _EXTRAS_FIELDS = 3  # The first fields of extras, which every version of Quorate
 
 
 def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
-    """The values to pack. If no newer field is set, older programs can read them."""
+    """The values to serialize. Older releases can read them if no newer field is set."""
     if extras is None or extras.key is not None or extras.unique is not None:
         return extras
     return extras[:_EXTRAS_FIELDS]

@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
 A_co = TypeVar("A_co", covariant=True)
 
 EXAMINED_MAX = 5_000  # How many records one query may examine, whether they match or not.
-FAILURE_STEPS = 30  # Failures are counted in this many steps of time.
-FAILURE_STEP_MS = 120_000  # The length of one step.
+FAILURE_STEPS = 30  # The number of time buckets in the histogram of failures.
+FAILURE_STEP_MS = 120_000  # The length of one time bucket.
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Query(Generic[A_co]):
 
 
 class TaskView(NamedTuple):
-    """A task as it was at the log index of the answer. Times are calendar time in milliseconds."""
+    """A task as it was when the query was answered. Times are calendar time in milliseconds."""
 
     id: str
     type: str
@@ -82,7 +82,7 @@ class RunningTask(NamedTuple):
 
 
 class WorkerView(NamedTuple):
-    """A worker's session as it was at the log index of the answer."""
+    """A worker's session as it was when the query was answered."""
 
     id: str
     name: str
@@ -100,11 +100,11 @@ class WorkerView(NamedTuple):
     blocked_slots: int
     code_version: str | None
     attempts_failed: int
-    leased_ahead: int = 0  # How many further tasks it holds, which wait for a slot.
+    leased_ahead: int = 0  # How many prefetched tasks are waiting in the worker for a slot.
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
-        """The ids of the tasks that it runs."""
+        """The ids of the tasks that the worker is running."""
         return tuple([task.id for task in self.running])
 
 
@@ -123,15 +123,16 @@ class WorkerPage(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """Additional data for a leased task, if it has any."""
+    """Optional data that is sent with a lease, such as the task's last progress report."""
 
     lease_token: int
     progress: bytes | None  # The last report of this run or an earlier one.
     content_type: str | None
-    argument: str | None = None  # The argument of the handler that the payload is for.
+    argument: str | None = None  # The handler parameter that receives the payload.
     failed_starts: int = 0  # How many times in a row workers could not start the task.
-    scheduled_for_ms: int | None = None  # The moment of the schedule that submitted the task.
-    waited_ms: int | None = None  # How long it was pending; None without a trace context.
+    # For a task submitted by a schedule, the time at which the schedule was due.
+    scheduled_for_ms: int | None = None
+    waited_ms: int | None = None  # How long the task was pending; None if it has no trace context.
 
 
 class Counts(NamedTuple):
@@ -148,7 +149,7 @@ class TaskTimeline(NamedTuple):
     """A task's transitions: the submission, and the newest of the later transitions."""
 
     entries: tuple[Entry, ...]
-    dropped: int  # How many entries are missing between the first one and the second.
+    dropped: int  # How many entries were dropped between `entries[0]` and `entries[1]`.
     # The position of each entry's event; None if the event is no longer kept.
     positions: tuple[Position | None, ...]
 
@@ -186,7 +187,7 @@ class ListTasks(Query[TaskPage]):
 
     filter: TaskFilter = ANY_TASK
     limit: int = 50
-    cursor: int | None = None  # `next` of the previous page.
+    cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -203,7 +204,7 @@ class CountTasks(Query[TaskCount]):
 
     action: OperationKind
     filter: TaskFilter
-    cursor: int | None = None  # `next` of the previous answer.
+    cursor: int | None = None  # The `next` cursor of the previous answer.
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -218,7 +219,8 @@ class FailureGroup(NamedTuple):
     first_ms: int  # When the first of these tasks failed.
     last_ms: int
     task_id: str  # The task that failed last.
-    steps: tuple[int, ...]  # How many failed in each of the `FAILURE_STEPS`, the newest last.
+    # The number of failures in each of the `FAILURE_STEPS` time buckets, oldest first.
+    steps: tuple[int, ...]
 
 
 class Failures(NamedTuple):
@@ -233,9 +235,10 @@ class ListFailures(Query[Failures]):
     """The dead letters that match, by type and pattern of the error, the newest first."""
 
     filter: TaskFilter = ANY_TASK
-    cursor: int | None = None  # `next` of the previous answer.
+    cursor: int | None = None  # The `next` cursor of the previous answer.
     namespace: str = DEFAULT_NAMESPACE
-    until_ms: int = 0  # End of the last step, in calendar time. Later failures count in this step.
+    # The end of the last time bucket, in calendar time. Later failures also count in that bucket.
+    until_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,7 +254,7 @@ class ListWorkers(Query[WorkerPage]):
     """All workers, including remembered lost ones, oldest first."""
 
     limit: int = 1_000
-    cursor: int | None = None  # `next` of the previous page.
+    cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -266,7 +269,7 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class WorkerProgress(Query[tuple[Progress, ...]]):
-    """The additional data of a worker's leased tasks. Tasks without any are left out."""
+    """The `Progress` records of a worker's leased tasks. Empty records are omitted."""
 
     worker_id: str
     above: int = 0  # Only leases with higher tokens are included.
@@ -309,7 +312,7 @@ class EventsAfter(Query[Events | EventsGone]):
 
 
 class QueueView(NamedTuple):
-    """A queue as it was at the log index of the answer."""
+    """A queue as it was when the query was answered."""
 
     name: str
     is_paused: bool
@@ -347,7 +350,7 @@ class OperationView(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GetQueue(Query[QueueView | None]):
-    """One queue; None if it has no tasks and is not paused."""
+    """One queue; None if it has no tasks, has no settings and is not paused."""
 
     queue: str
     namespace: str = DEFAULT_NAMESPACE
@@ -355,10 +358,10 @@ class GetQueue(Query[QueueView | None]):
 
 @dataclass(frozen=True, slots=True)
 class ListQueues(Query[QueuePage]):
-    """The queues that have tasks or are paused."""
+    """The queues that have tasks or settings, or are paused."""
 
     limit: int = 50
-    cursor: str | None = None  # `next` of the previous page.
+    cursor: str | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -369,7 +372,7 @@ class ListDead(Query[DeadPage]):
     queue: str | None = None
     type: str | None = None
     limit: int = 50
-    cursor: int | None = None  # `next` of the previous page.
+    cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
 
 

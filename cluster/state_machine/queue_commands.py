@@ -81,7 +81,7 @@ class RetryDead(Command[Started | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class ActOnTasks(Command[Started | Refused]):
-    """Retry, cancel or delete the tasks that match a filter. Since version 3 of the rules.
+    """Retry, cancel or delete the tasks that match a filter. Since state machine version 3.
 
     Tasks that are submitted or end later are not included.
     """

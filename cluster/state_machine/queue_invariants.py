@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.tasks import idempotency, operations
 
 
 def check(state: State) -> Iterator[str]:
-    """One sentence per violated invariant."""
+    """Yield a message for each violated invariant."""
     for name, space in state.spaces.items():
         yield from _queues(name, space)
         yield from _dead(name, space)
@@ -34,7 +34,7 @@ def _queues(namespace: str, space: Space) -> Iterator[str]:
     if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled])):
         yield f"{namespace}: the queues differ from those that have tasks or are paused"
     if queues.with_settings != len(settled):
-        yield f"{namespace}: {queues.with_settings} queues counted with settings"
+        yield f"{namespace}: {queues.with_settings} queues counted with settings, which is wrong"
     if [queue.name for queue in queues] != sorted(queues.by_name):
         yield f"{namespace}: the queues are not sorted by name"
     if queues.paused != len(paused) or len(paused) > paused_queues.PAUSED_MAX:
@@ -55,7 +55,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]
     waiting = [task for level in queue.pending.values() for task in level]
     if sorted(waiting, key=by_turn) != sorted(pending, key=by_turn):
-        yield f"queue {name}: its levels do not match its pending tasks"
+        yield f"queue {name}: its per-priority lists do not match its pending tasks"
     for priority, level in queue.pending.items():
         turns = [task.turn for task in level if task.kind.priority == priority]
         if len(turns) != len(level) or turns != sorted(turns):
@@ -80,7 +80,7 @@ def _dead(namespace: str, space: Space) -> Iterator[str]:
         counted = space.dead.count(queue=queue, type_=type_)
         if counted != number:
             where = f"{queue}, {type_}"
-            yield f"{namespace}: {counted} dead letters counted of {where}; expected {number}"
+            yield f"{namespace}: {counted} dead letters counted for {where}; expected {number}"
     if space.dead.count() != len(failed):
         yield f"{namespace}: {space.dead.count()} dead letters counted, expected {len(failed)}"
 

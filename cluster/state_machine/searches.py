@@ -76,7 +76,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
 
 
 def list_failures(state: State, query: ListFailures) -> Failures:
-    """Group some dead letters, newest first. The cursor is the turn of the last one examined."""
+    """Group a batch of dead letters, newest first. The cursor is the last examined sort key."""
     bound = state.newest_place + 1 if query.cursor is None else query.cursor
     tasks = list(islice(state.space(query.namespace).dead.before(bound), EXAMINED_MAX))
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
@@ -140,5 +140,5 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
 
 def _run_of(task: Task) -> Run:
     run = task.run
-    assert run is not None, "a dead letter has a run"
+    assert run is not None, "a dead letter must have a Run record"
     return run

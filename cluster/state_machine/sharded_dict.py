@@ -53,7 +53,7 @@ class Table(Generic[V]):
             yield from part.values()
 
     def drain(self) -> Iterator[None]:
-        """Remove everything, some thousands of values per step."""
+        """Remove everything, a few thousand values per step."""
         while self._parts:
             self._parts.popitem()
             yield

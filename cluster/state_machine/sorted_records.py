@@ -116,7 +116,7 @@ class Ordered(Generic[R]):
             self.first = blocks[0][0] if blocks else None
 
     def drain(self) -> Iterator[None]:
-        """Remove everything, some hundreds of records per step."""
+        """Remove everything, a few hundred records per step."""
         self.first = None
         self._floors.clear()
         while self._blocks:

@@ -1,7 +1,8 @@
 """The whole replicated state: plain data, and the methods that record events.
 
-It contains no rules. Data derived from tasks and workers (sub-queues, worker groups, timers,
-counters, the listing) is kept here too; `invariants.py` defines how it follows from them.
+The logic that changes the state is in other modules. Data derived from tasks and workers
+(sub-queues, worker groups, timers, counters, the listing) is kept here too; `invariants.py` defines
+how it follows from them.
 """
 
 from __future__ import annotations
@@ -185,7 +186,7 @@ class State:
         self.units_left = 0  # How many more due actions the current entry may process.
 
         self.calendar_offset_ms = 0  # Calendar time minus wall time.
-        self.machine_version = 1  # The version of the rules in force: see `versions.py`.
+        self.machine_version = 1  # The state machine version in use: see `versions.py`.
         self.spaces: dict[str, Space] = {}
         self.kinds = Kinds()
         self.flow = FlowControl()
@@ -308,7 +309,8 @@ class State:
                 error,
                 None,
                 task.kind.schedule,
-                None if kind == "leased" else self.actor,  # No user causes a lease.
+                # The scheduler leases, not the user.
+                None if kind == "leased" else self.actor,
             ),
         )
         events.append(event)

@@ -1,20 +1,20 @@
-"""The version of the state machine's rules: which commands the log may contain, and what they do.
+"""The state machine version, which defines the valid log commands and what they do.
 
 The version is part of the state, so every node switches to new rules at the same entry. The leader
-raises it (`cluster/replication/upgrade.py`): in a new cluster at once, in an upgraded one when an
-operator requests it or after an hour. Until then, nodes can return to the previous program. New
-commands, fields and outcomes may be proposed and applied only after the state has reached their
-version. Before that, every entry gives the same replies, events and snapshots as with the previous
-program.
+raises the version (`cluster/replication/upgrade.py`). In a new cluster, it does so immediately. In
+an upgraded cluster, it does so on an operator's request or after an hour. Until then, nodes can be
+rolled back to the previous release. New commands, fields and outcomes may be proposed and applied
+only after the state has reached their version. Before that, every entry gives the same replies,
+events and snapshots as with the previous release.
 
 Version 2: a run's progress is kept for the next run (`leases.grant`).
 
 Version 3:
 - Delays, retries, expiries and removals use elapsed time; only `run_at` uses the calendar
   (`calendar.py`).
-- A worker keeps each task for at least one lease, and all its messages renew the session
+- A worker keeps each task for at least `lease_ms`, and all its messages renew the session
   (`leases.renew`).
-- When a worker is lost, its tasks run alone next, and only a task that ran alone is charged with
+- When a worker is lost, its tasks run alone next, and only a task that ran alone is blamed for
   the loss (`suspects.py`).
 - Workers set default options for their task types (`type_options.py`).
 - A run that never started is not an attempt (`outcomes.fail_unstarted`).
@@ -27,9 +27,9 @@ Version 3:
 - Schedules submit tasks (`schedules/`).
 - The state counts how long tasks of each type wait and run (`durations.py`).
 - Tasks can have keys, tenants and limits, and can be unique (`flow_control/`).
-- Short tasks are leased ahead to workers that ask for it (`scheduler.lease_ahead`).
+- Short tasks are prefetched for workers that ask for it (`scheduler.lease_ahead`).
 - One command accepts many results (`outcomes.complete_batch`).
-- Events of manual actions name the user (`commands.Signed`).
+- Events of manual actions record the user (`commands.Signed`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ NEWEST_VERSION = 3  # The newest version that this program supports.
 
 
 def raise_version(state: State, command: RaiseVersion) -> Noted:
-    """Switch to the rules of a later version. The version never goes down."""
+    """Switch to a later state machine version. The version never goes down."""
     if command.version <= state.machine_version:
         return Noted(is_news=False)
     state.machine_version = command.version

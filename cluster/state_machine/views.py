@@ -81,7 +81,8 @@ def list_workers(state: State, query: ListWorkers) -> WorkerPage:
     for worker in following:
         bound = worker.number
         found.append(_worker(state, worker))
-        examined += 1 + len(worker.leases)  # The page also lists their tasks.
+        # Each lease counts too, because the page lists the worker's tasks.
+        examined += 1 + len(worker.leases)
         if len(found) >= query.limit or examined >= EXAMINED_MAX:
             break
     is_more = next(following, None) is not None
@@ -116,7 +117,7 @@ def count(state: State, query: Count) -> Counts:
 
 
 def list_durations(state: State, query: ListDurations) -> tuple[DurationsRow, ...]:
-    """The types in the order in which they first ran."""
+    """The wait and run times of each task type, in the order in which the types first ran."""
     return tuple(state.space(query.namespace).durations.rows())
 
 
@@ -169,7 +170,7 @@ def task_view(state: State, task: Task) -> TaskView:
 
 def _running(state: State, task: Task) -> RunningTask:
     run = task.run
-    assert run is not None, "a leased task has a run"
+    assert run is not None, "a leased task must have a Run record"
     return RunningTask(task.id, task.kind.type, calendar.date_ms(state, run.started_at_ms))
 
 
@@ -212,7 +213,7 @@ def list_queues(state: State, query: ListQueues) -> QueuePage:
 
 
 def list_dead(state: State, query: ListDead) -> DeadPage:
-    """A page of the dead letters that match. Its cursor is the turn of the last task examined."""
+    """A page of the matching dead letters. Its cursor is the sort key of the last task examined."""
     dead = state.space(query.namespace).dead
     wanted = TaskFilter(queue=query.queue, type=query.type)
     following = dead.after(query.cursor or 0)

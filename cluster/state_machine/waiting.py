@@ -1,4 +1,4 @@
-"""Why a pending task does not run yet: in a word, and in a sentence for people."""
+"""Explains why a pending task is not running yet, with a reason code and a readable message."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _for_key(task: Task) -> Waiting | None:
     if key is None or task.has_key:
         return None
     owner = task.kind.home.keys[key].owner
-    assert owner is not None, "somebody has the key that a task waits for"
+    assert owner is not None, "a key that a task waits for must have an owner"
     detail = f"task {owner.id}, which is {owner.status}, has the key {key!r}"
     if owner.status is TaskStatus.FAILED:
         detail += " until it is retried or deleted"

@@ -1,1 +1,1 @@
-"""Flow control: order by key, limits, turns between tenants, and unique tasks."""
+"""Flow control: per-key ordering, limits, fair scheduling of tenants, and unique tasks."""

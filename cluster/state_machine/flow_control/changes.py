@@ -28,15 +28,16 @@ from quorate.cluster.state_machine.scheduling.sub_queues import (
 )
 from quorate.cluster.state_machine.state import State
 
-FLOW_CONTROL_FROM = 3  # The first version of the rules with limits, tenants and keys.
-LIMITS_MAX = 10_000  # The limit for all namespaces together.
+FLOW_CONTROL_FROM = 3  # The first state machine version with limits, tenants and keys.
+LIMITS_MAX = 10_000  # The maximum number of limits across all namespaces.
 SET_QUEUES_MAX = 10_000  # How many queues of a namespace may have settings.
 
 
 def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """Replace a queue's settings, and lease the tasks that may start now.
 
-    Refused: UPGRADE_PENDING under earlier rules; QUEUES_FULL when too many queues have settings.
+    Refused: UPGRADE_PENDING before state machine version 3; QUEUES_FULL when too many queues have
+    settings.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
@@ -62,7 +63,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
 def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
-    Refused: UPGRADE_PENDING under earlier rules; LIMITS_FULL when there are too many.
+    Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
@@ -104,7 +105,7 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
 
 
 def limit_queue(state: State, namespace: str, queue: Queue) -> None:
-    """Replace the gates of a queue and of its tenants."""
+    """Rebuild the gates that enforce a queue's own limits and its per-tenant limits."""
     settings, former, former_of_tenants = queue.settings, queue.gate, queue.tenant_gates or {}
     state.flow.retire([*([] if former is None else [former]), *former_of_tenants.values()])
     queue.gate = queue.tenant_gates = None
@@ -130,7 +131,7 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
 def _keep_rates(
     state: State, former: Mapping[str | None, Gate], gate_of: Callable[[str | None], Gate]
 ) -> None:
-    """Make new gates count the tasks that have already started."""
+    """Copy the rate limiter state to the new gates, so that recent task starts still count."""
     for tenant, gate in former.items():
         new = gate_of(tenant)
         new.remember(gate, state.flow.now_ms)
@@ -151,14 +152,14 @@ def _running(state: State, namespace: str) -> Iterator[SharedKind]:
 
 
 def _ask_again(state: State, key: LimitKey) -> None:
-    """Replace the gates of all waiting tasks that name a limit."""
+    """Update the gates of all waiting tasks that use the limit *key*."""
     for sub_queue in state.flow.sub_queues.get(key, ()):
         _wait_anew(state, key[0], sub_queue)
         state.groups.look_at(sub_queue)
 
 
 def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
-    """Give a sub-queue the gates that apply now."""
+    """Attach a sub-queue to the gates of the limits that currently apply to it."""
     flow = state.flow
     lanes: Iterable[Head] = (sub_queue,)
     limits: Limits = ()

@@ -1,6 +1,6 @@
 """The commands that change limits and the settings of queues.
 
-All of them were added in version 3 of the rules.
+All of them were added in state machine version 3.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ class SettingsChanged(NamedTuple):
     """The queue or limit now has the requested settings."""
 
     name: str
-    is_new: bool = False  # Whether it had no settings before.
-    is_duplicate: bool = False  # Whether it had these settings already.
+    is_new: bool = False  # Whether the queue or limit had no settings before.
+    is_duplicate: bool = False  # Whether the queue or limit already had these settings.
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class SetQueue(Command[SettingsChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class SetLimit(Command[SettingsChanged | Refused]):
-    """Create or replace a limit. It counts all running tasks that name it."""
+    """Create or replace a limit. All running tasks that use the limit count against it."""
 
     op: ClassVar[str] = "set_limit"
     name: str

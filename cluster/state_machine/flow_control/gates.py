@@ -1,4 +1,4 @@
-"""Gates: how many units of a limit are in use, and which pending tasks must wait for it.
+"""Gates, which enforce concurrency and rate limits by holding back pending tasks.
 
 A gate counts the units of a limit that running tasks use. It is open for a task if the units that
 the task needs (its *share*) are free, and the rate allows another start. A `Waiter` contains
@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.flow_control.records import Rate
 
-_STEPS_PER_MS = 1 << 20  # Rates count in these steps, so that intervals need no fractions.
+# Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
+_STEPS_PER_MS = 1 << 20
 
 # Identifies a gate: the kind of limit, the namespace, the name, and the tenant, or "" if all
 # tenants share the gate. Gates whose timers are due at the same time are sorted by this key.
@@ -18,12 +19,13 @@ GateKey = tuple[str, str, str, str]
 
 
 class Waiter:
-    """Pending tasks that need the same shares of the same gates."""
+    """A group of pending tasks that need the same number of units of the same limits."""
 
     __slots__ = ("closed_gates", "gates")
 
     def __init__(self) -> None:
-        self.gates: tuple[tuple[Gate, int], ...] = ()  # Each with the share that a task needs.
+        # Pairs of a gate and the number of its units that one task needs.
+        self.gates: tuple[tuple[Gate, int], ...] = ()
         self.closed_gates = 0
 
     def refresh(self) -> None:
@@ -75,17 +77,18 @@ class Gate:
         tenant: str | None = None,
     ) -> None:
         self.key = key
-        # If each tenant has its own gate: these gates by tenant, and the tenant of this gate.
+        # For a per-tenant limit, `siblings` maps each tenant to its gate, and `tenant` is the
+        # tenant that this gate belongs to.
         self.siblings = siblings
         self.tenant = tenant
         self.used = 0  # The units that running tasks use.
         # The theoretical arrival time of the generic cell rate algorithm (GCRA), in steps.
         self.free_from = 0
-        # For each waiter: the share that a task needs, and whether the gate is closed for it.
+        # For each waiter: how many units one task needs, and whether the gate is closed for it.
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
         self.blocked_waiters = 0  # The number of waiters that cannot start.
-        self.largest = 1  # The largest share of any waiter so far.
-        self.timer: tuple[int, GateKey] | None = None  # When the rate opens the gate.
+        self.largest = 1  # The most units per task that any waiter has needed so far.
+        self.timer: tuple[int, GateKey] | None = None  # When the rate limit lets the gate reopen.
         self._interval = self._slack = 0
         self.set(concurrency, rate)
 
@@ -106,26 +109,26 @@ class Gate:
             self._slack = self._interval * (rate.burst - 1)
 
     def remember(self, former: Gate, now_ms: int) -> None:
-        """Take over the recent starts of the gate *former*, converted to this gate's rate."""
+        """Copy the rate limiter state from the gate *former*, scaled to this gate's rate."""
         now = now_ms * _STEPS_PER_MS
         if self.rate is not None and former.free_from > now:
             ahead = (former.free_from - now) * self._interval
             self.free_from = now - -ahead // former._interval
 
     def admits(self, share: int, now_ms: int) -> bool:
-        """Whether a task with this share may start now."""
+        """Whether a task that needs *share* units may start now."""
         return self.has_room(share) and (self.rate is None or self.opens_ms() <= now_ms)
 
     def has_room(self, share: int) -> bool:
-        """Whether enough units for this share are free."""
+        """Whether at least *share* units of the concurrency limit are free."""
         return self.concurrency is None or self.used + share <= self.concurrency
 
     def opens_ms(self) -> int:
-        """The cluster time from which the rate allows the next start."""
+        """The earliest cluster time at which the rate limit lets another task start."""
         return 0 if self.rate is None else -(-(self.free_from - self._slack) // _STEPS_PER_MS)
 
     def idle_from_ms(self) -> int:
-        """The cluster time from which the rate no longer depends on earlier starts."""
+        """The cluster time at which earlier task starts stop counting against the rate limit."""
         return 0 if self.rate is None else -(-self.free_from // _STEPS_PER_MS)
 
     def take(self, share: int, now_ms: int) -> bool:

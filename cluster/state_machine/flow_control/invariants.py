@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def check(state: State) -> Iterator[str]:
-    """One sentence per violated invariant."""
+    """Yield a message for each violated invariant."""
     for namespace, space in state.spaces.items():
         due: defaultdict[tuple[str, str], list[Task]] = defaultdict(list)
         for task in space.tasks.values():
@@ -59,7 +59,7 @@ def _settings(queue: Queue) -> Iterator[str]:
 
 
 def _gates(state: State) -> Iterator[str]:
-    """The gates count the running tasks, and have the right timers."""
+    """Each gate's `used` count matches the running tasks, and the list of timers is correct."""
     used: Counter[Gate] = Counter()
     for space in state.spaces.values():
         for task in space.tasks.values():
@@ -79,7 +79,7 @@ def _gates(state: State) -> Iterator[str]:
 
 
 def _waiters(state: State) -> Iterator[str]:
-    """Each gate is closed exactly for the tasks that must wait."""
+    """A gate is closed for a task if and only if its limit forbids the task to start."""
     for waiter in _all_waiters(state):
         closed = sum(gate.waiters[waiter][1] for gate, _ in waiter.gates)
         if waiter.closed_gates != closed:
@@ -89,7 +89,7 @@ def _waiters(state: State) -> Iterator[str]:
             yield f"gate {gate.key} counts {gate.blocked_waiters} blocked waiters, which is wrong"
         for waiter, (share, is_closed) in gate.waiters.items():
             if state.units_left and is_closed is gate.admits(share, state.flow.now_ms):
-                yield f"gate {gate.key} is closed for a task that it admits, or the reverse"
+                yield f"gate {gate.key} has the wrong open/closed state for a waiter"
             if (gate, share) not in waiter.gates:
                 yield f"gate {gate.key} has a waiter that does not need it"
 
@@ -112,7 +112,7 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
 
 
 def _tenants(state: State) -> Iterator[str]:
-    """Tenants take turns if a waiting task has a tenant. `heads` lists where their tasks wait."""
+    """Each tenant with waiting tasks is in `queue.tenants`, with the correct `heads`."""
     for namespace, space in state.spaces.items():
         for queue in space.queues:
             places: defaultdict[str | None, dict[Waiter, None]] = defaultdict(dict)
@@ -121,16 +121,16 @@ def _tenants(state: State) -> Iterator[str]:
                     places[place.tenant][place] = None
                     tenant = queue.tenants and queue.tenants.by_name.get(place.tenant)
                     if place.share is not tenant:
-                        yield f"queue {queue.name}: {place.tenant} waits, but takes no turns"
+                        yield f"queue {queue.name}: tenant {place.tenant} is not registered"
             if queue.tenants is None:
                 if any(tenant is not None for tenant in places):
-                    yield f"queue {queue.name}: its tenants take no turns"
+                    yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
             elif {name: each.heads for name, each in queue.tenants.by_name.items()} != places:
                 yield f"queue {queue.name}: its tenants do not match the waiting tasks"
 
 
 def _unique(state: State) -> Iterator[str]:
-    """All unfinished unique tasks are known."""
+    """The index of unfinished unique tasks matches the task table."""
     expected: defaultdict[UniqueKey, dict[str, Task]] = defaultdict(dict)
     for space in state.spaces.values():
         for task in space.tasks.values():

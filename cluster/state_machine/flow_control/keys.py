@@ -1,7 +1,7 @@
 """Keys: tasks of one queue with the same key run one at a time, in the order they became due.
 
-The first due task *has* the key until it has ended, also while it waits for a retry. The scheduler
-sees only this task; the others wait here.
+The first due task *holds* the key, like a lock, until it has ended, even while it waits for a
+retry. The scheduler sees only this task; the others wait here.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ def _place(task: Task) -> int:
 
 
 class KeyLine:
-    """The tasks of one key: the one that has it, and those that wait for it."""
+    """The task that holds a key, and the tasks that are queued behind it."""
 
     __slots__ = ("owner", "waiting")
 
@@ -26,14 +26,14 @@ class KeyLine:
 
     def remove(self, task: Task) -> None:
         """Remove a task that waits."""
-        assert self.waiting is not None, "a task without its key waits for it"
+        assert self.waiting is not None, "a task that does not hold its key must be queued"
         self.waiting.remove(task)
         if self.waiting.first is None:
             self.waiting = None
 
 
 def claim(home: Queue, task: Task, key: str) -> bool:
-    """Give a due task its key, or let it wait for the key; return whether it has the key."""
+    """Try to acquire *key* for a due task. If another task holds it, queue up and return False."""
     line = home.keys.get(key)
     if line is None:
         home.keys[key] = KeyLine(task)
@@ -49,7 +49,7 @@ def load(home: Queue, task: Task, key: str) -> None:
     """Restore the key of an unfinished task from a snapshot, before the task enters its queue."""
     line = home.keys.get(key)
     if line is None:
-        line = home.keys[key] = KeyLine(None)  # The task that has the key may come later.
+        line = home.keys[key] = KeyLine(None)  # The key's owner may be loaded later.
     if task.has_key:
         line.owner = task
 
@@ -60,14 +60,14 @@ def withdraw(home: Queue, task: Task, key: str) -> None:
 
 
 def release(home: Queue, task: Task, key: str) -> Task | None:
-    """Take the key from a task that has ended, and return the task that gets it."""
+    """Release the key of an ended task. Return the task that holds the key next, if any."""
     task.has_key = False
     line = home.keys[key]
     if line.waiting is None:
         del home.keys[key]
         return None
     following = line.waiting.first
-    assert following is not None, "an empty collection is removed"
+    assert following is not None, "line.waiting must be None rather than empty"
     line.remove(following)
     line.owner = following
     following.has_key = True

@@ -1,4 +1,4 @@
-"""The limits and their gates, and the search for the gates that a task must pass."""
+"""The registry of limits and of the gates that enforce them. Finds the gates for a given task."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.scheduling.sub_queues import LimitedSubQueue
 
 LimitKey = tuple[str, str]  # Namespace and name.
-Limits = tuple[tuple[str, int], ...]  # The limits that a task names, each with its share.
-Gates = tuple[tuple[Gate, int], ...]  # Gates, each with the share that a task needs.
+# Pairs of a limit's name and the number of its units that a task needs.
+Limits = tuple[tuple[str, int], ...]
+# Pairs of a gate and the number of its units that a task needs.
+Gates = tuple[tuple[Gate, int], ...]
 
 _by_key = attrgetter("key")
 by_timer = attrgetter("timer")
@@ -35,7 +37,7 @@ class Limit:
         self.gates: dict[str | None, Gate] = {}
 
     def gate(self, tenant: str | None) -> Gate:
-        """The gate for a tenant's tasks."""
+        """The gate that enforces this limit for the tasks of *tenant*."""
         owner = tenant if self.settings.per_tenant else None
         gate = self.gates.get(owner)
         if gate is not None:
@@ -50,7 +52,7 @@ class Limit:
 
 
 class FlowControl:
-    """All limits, and the gates that will open later because of a rate."""
+    """All limits, and the timers that reopen rate-limited gates."""
 
     __slots__ = ("by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version")
 
@@ -60,20 +62,20 @@ class FlowControl:
         # For each limit name, the sub-queues whose tasks use it. The limit need not exist.
         self.sub_queues: dict[LimitKey, dict[LimitedSubQueue, None]] = {}
         self.timers: Ordered[Gate] = Ordered(by_timer)
-        # Gates with free units that are offered to suspects first (`tasks/suspects.py`). Later in
-        # the same log entry, these gates open for other tasks.
+        # Gates whose freed units go first to suspects (tasks whose worker was lost). These gates
+        # open for other tasks later in the same log entry. See `tasks/suspects.py`.
         self.postponed: dict[Gate, None] = {}
         self.now_ms = 0  # The cluster time of the newest entry.
         self.version = 1  # Changes whenever a gate is removed or replaced.
 
     def add(self, limit: Limit) -> None:
-        """Add a limit. Call `attach` for the tasks that name it."""
+        """Add a limit. The caller must then call `attach` for the waiting tasks that use it."""
         self.version += 1
         self.by_key[limit.key] = limit
         self.listing.add(limit)
 
     def remove(self, limit: Limit) -> None:
-        """Remove a limit. Call `attach` for the tasks that name it."""
+        """Remove a limit. The caller must then call `attach` for the waiting tasks that use it."""
         del self.by_key[limit.key]
         self.listing.remove(limit)
         self.retire(limit.gates.values())
@@ -87,7 +89,7 @@ class FlowControl:
             self.settle(gate)
 
     def enlist(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
-        """Add a sub-queue whose tasks may name limits."""
+        """Register a sub-queue under each limit that its tasks use."""
         for name, _ in sub_queue.limits:
             self.sub_queues.setdefault((namespace, name), {})[sub_queue] = None
         self.attach(sub_queue, self.shared_gates(namespace, sub_queue.limits))
@@ -111,12 +113,13 @@ class FlowControl:
             return
         waiter.attach(gates, self.now_ms)
         for gate, _ in (*former, *gates):
-            # A timer that is due must still open the gate for the other waiters.
+            # If the gate's timer is already due, keep it. It still has to open the gate for the
+            # other waiters.
             if gate.timer is None or gate.timer[0] > self.now_ms:
                 self.settle(gate)
 
     def shared_gates(self, namespace: str, limits: Limits) -> Gates:
-        """The gates of those *limits* that all tenants share."""
+        """The gates for *limits*, excluding per-tenant limits."""
         found = []
         for name, share in limits:
             limit = self.by_key.get((namespace, name))
@@ -127,7 +130,7 @@ class FlowControl:
     def tenant_gates(
         self, namespace: str, home: Queue, tenant: str | None, limits: Limits
     ) -> Gates:
-        """The gates that only tasks of the same tenant share."""
+        """The gates of the per-tenant limits that apply to *tenant*."""
         if home.tenant_gates is None and not limits:
             return ()
         found = []
@@ -180,9 +183,9 @@ class FlowControl:
 
 
 def tenant_gate(namespace: str, home: Queue, tenant: str | None) -> Gate:
-    """The gate for a tenant's tasks in a queue that limits its tenants."""
+    """The gate that enforces the queue's per-tenant limits for *tenant*."""
     gates, settings = home.tenant_gates, home.settings
-    assert gates is not None, "the queue limits its tenants"
+    assert gates is not None, "the queue must have per-tenant limits"
     gate = gates.get(tenant)
     if gate is not None:
         return gate

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.state import State
 
 
 class LimitView(NamedTuple):
-    """A limit as it was at the log index of the answer."""
+    """A limit as it was when the query was answered."""
 
     name: str
     settings: LimitSettings

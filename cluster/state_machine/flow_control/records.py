@@ -1,4 +1,4 @@
-"""What operators set for queues and limits, and what a unique task is compared with."""
+"""The settings of queues and limits, and the options for deduplicating unique tasks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Rate(NamedTuple):
 
 
 class LimitSettings(NamedTuple):
-    """What operators set for a limit, which applies to all tasks that name it. None: no limit."""
+    """The settings of a limit, which apply to all tasks that use it. None means unlimited."""
 
     concurrency: int | None = None  # The units that all running tasks together may use.
     rate: Rate | None = None
@@ -34,7 +34,7 @@ class LimitSettings(NamedTuple):
 
 
 class QueueSettings(NamedTuple):
-    """What operators set for a queue. None: no limit."""
+    """The settings of a queue. None means unlimited."""
 
     max_concurrency: int | None = None  # How many tasks of the queue may run at a time.
     rate: Rate | None = None
@@ -44,7 +44,8 @@ class QueueSettings(NamedTuple):
     weight: int = 1
     tenant_concurrency: int | None = None  # How many tasks of each tenant may run.
     tenant_rate: Rate | None = None
-    tenant_weights: tuple[tuple[str, int], ...] = ()  # Sorted by tenant. Other tenants have 1.
+    # Sorted by tenant. Unlisted tenants have weight 1.
+    tenant_weights: tuple[tuple[str, int], ...] = ()
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> QueueSettings:

@@ -1,10 +1,11 @@
-"""Turns between the tenants of a queue, and between queues, by weight.
+"""Weighted fair scheduling between the tenants of a queue, and between queues.
 
 Each tenant has a counter, which grows whenever one of the tenant's tasks starts. The higher the
 tenant's weight, the less the counter grows. The tenant with the lowest counter is next. If several
 tenants have the lowest counter, the tenant that has waited longest is next. When the first task of
-a tenant arrives, the tenant waits for one round, as if it had just been served. So nobody gains by
-submitting tasks one at a time. Queues with weights take turns in the same way.
+a tenant arrives, the tenant waits for one round, as if it had just been served. A tenant therefore
+gains no advantage by submitting tasks one at a time. Queues with weights take turns in the same
+way.
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from collections.abc import Mapping
 from quorate.cluster.state_machine.flow_control.gates import Waiter
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
-_ROUND = 1 << 64  # This exceeds every count, and every difference between two turns.
+# A multiplier for packing several numbers into `Tenant.rank`. It is larger than any counter, and
+# than any difference between two `Task.turn` values.
+_ROUND = 1 << 64
 
 
 class Tenant:
@@ -23,17 +26,21 @@ class Tenant:
     __slots__ = ("heads", "rank", "served", "since")
 
     def __init__(self, served: int, since: int) -> None:
-        self.heads: dict[Waiter, None] = {}  # The places where the tenant's tasks wait.
+        # The sub-queues and lanes that hold the tenant's pending tasks.
+        self.heads: dict[Waiter, None] = {}
         self.set(served, since)
 
     def set(self, served: int, since: int) -> None:
-        """Set the tenant's counter. *since* is the queue's `starts` at the tenant's last turn.
+        """Set the tenant's counter to *served*.
+
+        *since* is the value that `Tenants.starts` had when the tenant was last served.
 
         A new tenant counts as served at the moment when its first task arrives.
         """
         self.served = served
         self.since = since
-        # Tasks are sorted by the sum of `rank` and their turn: first by tenant, then by turn.
+        # Tasks are sorted by `rank + task.turn`. This orders them by tenant first, and then by
+        # their position in the queue.
         self.rank = (served * _ROUND + since) * _ROUND
 
 
@@ -49,7 +56,7 @@ class Tenants:
         self.by_name: dict[str | None, Tenant] = {}
 
     def join(self, name: str | None, head: Waiter) -> Tenant:
-        """Add a place where tasks of a tenant wait, and return the tenant."""
+        """Register *head*, a sub-queue or lane, with the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
@@ -57,16 +64,17 @@ class Tenants:
         return tenant
 
     def leave(self, name: str | None, head: Waiter) -> None:
-        """Remove a place where no tasks wait any more."""
+        """Unregister *head*, an empty sub-queue or lane, from the tenant *name*."""
         tenant = self.by_name[name]
         del tenant.heads[head]
         if not tenant.heads:
             del self.by_name[name]
 
     def serve(self, name: str | None, *, is_suspect: bool) -> None:
-        """Count a tenant's task that starts. Call this before the task leaves its place.
+        """Advance a tenant's counter when one of its tasks starts.
 
-        Suspects do not wait in the tenant's places, but in separate ones.
+        Call this before removing the task from its sub-queue. Suspects (tasks whose worker was
+        lost) wait in separate sub-queues, which are not in `Tenant.heads`.
         """
         tenant = self.by_name.get(name)
         if tenant is None:
@@ -77,8 +85,8 @@ class Tenants:
             return
         self.starts += 1
         tenant.set(self.clock + self._step(name), self.starts)
-        # If the tenant's tasks wait in only one place, removing the task refreshes that place
-        # anyway.
+        # A tenant with only one sub-queue or lane needs no refresh here, because removing the task
+        # will refresh it.
         if is_suspect or len(tenant.heads) > 1:
             for head in list(tenant.heads):
                 head.refresh()
@@ -88,7 +96,7 @@ class Tenants:
 
 
 class QueueTurns:
-    """Whose turn it is among the queues of a namespace, if any of them has a weight."""
+    """The fair scheduling state of a namespace's queues. Used only if a queue has a weight."""
 
     __slots__ = ("clock", "weighted")
 
@@ -97,7 +105,7 @@ class QueueTurns:
         self.weighted = 0  # How many queues have a weight other than 1.
 
     def first(self) -> int:
-        """The counter of a new queue."""
+        """The initial value of `Queue.served` for a new queue."""
         return self.clock + _STRIDE
 
     def serve(self, served: int, weight: int) -> int:

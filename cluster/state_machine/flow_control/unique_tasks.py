@@ -1,6 +1,6 @@
 """Unique tasks: if an equal task exists, a submission returns it instead of adding another one.
 
-This is checked only at submission, so no later transition can fail because of it.
+Uniqueness is checked only at submission, so it can never block a later status change.
 """
 
 from __future__ import annotations
@@ -14,23 +14,24 @@ from quorate.cluster.state_machine.model import PROCESSING, SharedKind, Task
 from quorate.cluster.state_machine.new_task import Kind, Unique
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-UniqueKey = tuple[str, str, bytes]  # Namespace, queue if it matters, and digest.
+# Namespace, queue name ("" if the task is unique across queues), and digest.
+UniqueKey = tuple[str, str, bytes]
 
 
 class Submission(NamedTuple):
-    """The newest of several equal tasks that were submitted with a unique period."""
+    """The latest submission of a task that must be unique for a period (`Unique.period_ms`)."""
 
     key: UniqueKey
     task_id: str
     created_ms: int  # Wall time.
-    until_ms: int  # Wall time at which it is forgotten.
+    until_ms: int  # Wall time at which this record expires.
 
 
 _by_number = attrgetter("number")
 
 
 def unique_key(kind: Kind | SharedKind, unique: Unique) -> UniqueKey:
-    """What equal tasks have in common."""
+    """The deduplication key. Tasks with the same key count as equal."""
     return kind.namespace, kind.queue if unique.in_queue else "", unique.digest
 
 
@@ -39,7 +40,7 @@ def _by_end(submission: Submission) -> tuple[int, UniqueKey]:
 
 
 class UniqueTasks:
-    """The tasks with which new submissions are compared."""
+    """The index of unique tasks, in which new submissions are checked for duplicates."""
 
     __slots__ = ("_ends", "recent", "unfinished")
 
@@ -81,7 +82,7 @@ class UniqueTasks:
             del self.unfinished[key]
 
     def remember(self, submission: Submission) -> None:
-        """Compare later submissions with this one until it is forgotten."""
+        """Store *submission*, so that its duplicates are detected until it expires."""
         former = self.recent.get(submission.key)
         if former is not None:
             self._ends.remove(former)
@@ -94,7 +95,7 @@ class UniqueTasks:
         return None if first is None else first.until_ms
 
     def forget_due(self, now_ms: int) -> bool:
-        """Forget a submission whose time has passed; return False if there is none."""
+        """Remove one expired submission record. Return False if none has expired."""
         first = self._ends.first
         if first is None or first.until_ms > now_ms:
             return False

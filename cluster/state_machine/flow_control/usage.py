@@ -1,4 +1,4 @@
-"""Counts the units of limits that running tasks use, from the start of a lease to its end."""
+"""Tracks how many units of each limit are in use. A task holds its units while it is leased."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def take(state: State, task: Task) -> None:
-    """Count a task that is leased. Call it before the task leaves its sub-queue."""
+    """Count a newly leased task against its limits. Call this before it leaves its sub-queue."""
     kind = task.kind
     home = kind.home
     if home.tenants is not None:
@@ -31,21 +31,22 @@ def give(state: State, kind: SharedKind) -> None:
         if not gate.give(share):
             continue
         if state.ready.suspects:
-            # Suspects get the free units first. Otherwise other tasks would always take them.
+            # Suspects (tasks whose worker was lost) get the freed units first. Otherwise ordinary
+            # tasks would starve them.
             state.flow.postponed[gate] = None
         else:
             reopen(state, gate)
 
 
 def count(state: State, kind: SharedKind) -> None:
-    """Count a task that is running, when a snapshot is loaded."""
+    """Count a running task against its limits while loading a snapshot."""
     for gate, share in state.flow.gates_of(kind):
         gate.used += share
         reopen(state, gate)
 
 
 def is_free(state: State, kind: SharedKind) -> bool:
-    """Whether all gates are open for a task of this *kind*."""
+    """Whether all concurrency and rate limits allow a task of this *kind* to start now."""
     return all(gate.admits(share, state.flow.now_ms) for gate, share in state.flow.gates_of(kind))
 
 
@@ -57,17 +58,18 @@ def reopen(state: State, gate: Gate) -> None:
 
 
 def reopen_postponed(state: State) -> None:
-    """Let ordinary tasks use the units that no suspect has taken."""
+    """Give ordinary tasks the units that were held back for suspects but not used."""
     while state.flow.postponed:
         gate, _ = state.flow.postponed.popitem()
         reopen(state, gate)
 
 
 def _show(state: State, waiter: Waiter) -> None:
-    """In the next match, include the tasks that waited for a gate."""
+    """Make the next scheduler pass consider the tasks that a limit was blocking."""
     groups = state.groups
     if isinstance(waiter, QueuePartition):
-        if waiter.count:  # Snapshots omit empty partitions, so these must have no effect.
+        # An empty partition must not affect scheduling, because snapshots omit empty partitions.
+        if waiter.count:
             groups.look_again(each for each in waiter.groups if each.available.first is not None)
         return
     assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have gates"

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.state import Space, State
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
-_PARTS_UNENDED: Final = 6  # Parts that tasks may use before they end.
+_PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # If unfinished tasks use more parts than this, new exceptions are not stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
@@ -26,7 +26,7 @@ _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are ev
 def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
     """Reserve memory for new tasks and *keys* new idempotency keys, or refuse.
 
-    The memory of new kinds and log entries is not included: `share` adds it later.
+    The memory for new `Kind` and `Moment` records is not included: `share` adds it later.
     """
     need = sizes.KEY_BYTES * keys
     for new in tasks:
@@ -94,7 +94,7 @@ def _first_dead(space: Space) -> Task | None:
 
 
 def share(state: State, plain: Kind, count: int) -> SharedKind:
-    """Return the shared kind for *count* new tasks, and count these tasks and their shared data."""
+    """Return the `SharedKind` for *count* new tasks, and account for the records they share."""
     kind = state.kinds.find(plain) or state.open_kind(plain)
     if not kind.tasks:
         state.bytes_used += sizes.kind_bytes(plain)

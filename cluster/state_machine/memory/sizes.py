@@ -40,7 +40,7 @@ SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submit
 MOMENT_BYTES: Final = 187  # Size of a `Moment`, which exists while a task of its log entry is kept.
 KIND_BYTES: Final = 1_500  # Size of a kind with its sub-queue, queue partition and counters.
 WORKER_BYTES: Final = 1_000
-# Size of an idempotency key, or of a record that later tasks are compared with.
+# Size of an idempotency key, or of the deduplication record of a unique task.
 KEY_BYTES: Final = 500
 KEYED_BYTES: Final = 500  # Additional size of a task with a key: its entry in the table of keys.
 UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
@@ -68,7 +68,7 @@ def text_bytes(text: str | None) -> int:
 
 
 def task_bytes(task: Task) -> int:
-    """Size of a task without its kind and moment, which it shares with others."""
+    """Size of a task, excluding the `Kind` and `Moment` records that it shares with other tasks."""
     size = _PLAIN_BYTES + len(task.payload)
     if task.run_at_ms is not None or task.expires_at_ms is not None:
         size += TIMER_BYTES
@@ -165,7 +165,7 @@ def schedule_bytes(schedule: Schedule) -> int:
 
 
 def definition_bytes(definition: Definition) -> int:
-    """Size of what a client has set for a schedule."""
+    """Size of a schedule's definition."""
     size = _words_bytes(definition.kind) + blob_bytes(definition.payload)
     size += sum(map(text_bytes, definition.timing.cron))
     return size if definition.extras is None else size + extras_bytes(definition.extras)
@@ -179,7 +179,7 @@ def worker_bytes(worker: Worker) -> int:
 
 
 def ahead_bytes(worker: Worker) -> int:
-    """Size of the types that a worker leases ahead."""
+    """Size of a worker's list of task types to prefetch."""
     return sum([PAIR_BYTES + text_bytes(type_) for type_, _ in worker.ahead])
 
 

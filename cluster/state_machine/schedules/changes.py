@@ -1,4 +1,4 @@
-"""Changes of schedules on request."""
+"""Applies the commands that create, delete, pause, resume and trigger schedules."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from quorate.cluster.state_machine.schedules.commands import (
 from quorate.cluster.state_machine.schedules.records import Schedule
 from quorate.cluster.state_machine.state import State
 
-SCHEDULES_FROM = 3  # The first version of the rules with schedules.
+SCHEDULES_FROM = 3  # The first state machine version with schedules.
 SCHEDULES_MAX = 100_000  # The limit for all namespaces together.
 
 
 def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     """Create or replace a schedule.
 
-    Refused: UPGRADE_PENDING under earlier rules; SCHEDULES_FULL when there are too many;
+    Refused: UPGRADE_PENDING before state machine version 3; SCHEDULES_FULL when there are too many;
     CLUSTER_FULL when it exceeds the memory quota.
     """
     if state.machine_version < SCHEDULES_FROM:
@@ -65,7 +65,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         schedule.number = schedules.newest_number
         schedules.add(schedule)
     elif is_retimed:
-        schedule.queued_ms = None  # The waiting moment belongs to the old timing.
+        schedule.queued_ms = None  # The postponed occurrence came from the old timing.
         schedules.begin_anew(schedule, now_ms)
     else:
         schedules.refresh(schedule)  # The jitter may have changed.

@@ -1,6 +1,6 @@
 """The commands that act on schedules. See `state_machine/commands.py` for their form.
 
-All of them were added in version 3 of the rules.
+All of them were added in state machine version 3.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from quorate.cluster.state_machine.schedules.records import Definition
 
 
 class ScheduleChanged(NamedTuple):
-    """The schedule is now as requested."""
+    """The reply to a successful change of a schedule."""
 
     name: str
     is_new: bool = False  # Whether there was no schedule of this name.
-    is_duplicate: bool = False  # Whether the schedule was already as requested.
+    is_duplicate: bool = False  # Whether the command changed nothing.
 
 
 @dataclass(frozen=True, slots=True)
 class PutSchedule(Command[ScheduleChanged | Refused]):
-    """Create or replace a schedule. The same definition again changes nothing.
+    """Create or replace a schedule. Sending the same definition again changes nothing.
 
-    With a new timing, the schedule begins with the first moment after this command. If the timing
-    stays the same, no moment is lost or repeated.
+    If the timing is new, the schedule begins with the first occurrence after this command. If the
+    timing stays the same, no occurrence is lost or repeated.
     """
 
     op: ClassVar[str] = "put_schedule"
@@ -56,7 +56,7 @@ class PauseSchedule(Command[ScheduleChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class ResumeSchedule(Command[ScheduleChanged | Refused]):
-    """Continue a paused schedule. Its `catch_up` says which of the missed moments run."""
+    """Resume a paused schedule. Its `catch_up` setting decides which missed occurrences run."""
 
     op: ClassVar[str] = "resume_schedule"
     name: str
@@ -77,10 +77,10 @@ class RunSchedule(Command[SubmittedTask | Refused]):
 
 
 class Plan(NamedTuple):
-    """The next moments of one schedule.
+    """The next occurrences of one schedule.
 
-    *number* and *after_ms* are those of the schedule when the leader computed the moments. If they
-    have changed since, the plan is ignored.
+    *number* and *after_ms* are those of the schedule when the leader computed the occurrences. If
+    they have changed since, the plan is ignored.
     """
 
     namespace: str
@@ -88,14 +88,14 @@ class Plan(NamedTuple):
     number: int
     after_ms: int
     moments: tuple[int, ...]  # In order, including those that were already known.
-    is_last_known: bool  # Whether the schedule ends with the last of these moments.
-    missed: int = 0  # How many earlier moments are left out, because they are too late to run.
-    missed_until_ms: int = 0  # The newest moment that is left out.
+    is_last_known: bool  # Whether the schedule ends with the last of these occurrences.
+    missed: int = 0  # How many earlier occurrences are left out, because they are too late to run.
+    missed_until_ms: int = 0  # The newest occurrence that is left out.
 
 
 @dataclass(frozen=True, slots=True)
 class PlanSchedules(Command[Noted]):
-    """Set the moments that are due next, as the leader has computed them."""
+    """Set the occurrences that are due next, as the leader has computed them."""
 
     op: ClassVar[str] = "plan_schedules"
     plans: tuple[Plan, ...]

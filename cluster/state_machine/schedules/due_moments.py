@@ -1,7 +1,7 @@
-"""Submits exactly one task for each moment of a schedule, unless a rule says otherwise.
+"""Submits one task for each occurrence (`moment`) of a schedule, unless it is skipped or missed.
 
-A task's id follows from the schedule's name and the moment, so if a moment is processed twice,
-there is still only one task.
+A task's id is derived from the schedule's name and the occurrence, so if an occurrence is processed
+twice, there is still only one task.
 """
 
 from __future__ import annotations
@@ -32,18 +32,20 @@ from quorate.cluster.state_machine.schedules.records import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_and_retry, submissions
 
-# A moment that is at most this late counts as on time, so that none is missed during an election.
+# An occurrence that is at most this late counts as on time, so that none is missed during an
+# election.
 ON_TIME_MS = 10_000
 FULL_PAUSE_MS = 5_000  # The time until the next try when the memory quota or the queue is full.
-# At most this many missed moments run late, after an outage or a pause.
+# At most this many missed occurrences run late, after an outage or a pause.
 CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
     {CatchUp.NONE: 0, CatchUp.LATEST: 1, CatchUp.ALL: 100}
 )
-UNITS = 8  # Handling a moment is slow, so it counts as this many due actions.
+# Handling an occurrence is slow, so it costs this many units of a log entry's work budget.
+UNITS = 8
 
 
 def plan(state: State, command: PlanSchedules) -> Noted:
-    """Set the next moments of schedules that have not changed since the leader computed them."""
+    """Store the occurrences that the leader computed, except for schedules that changed since."""
     is_news = False
     for each in command.plans:
         schedule = state.schedules.by_key.get((each.namespace, each.name))
@@ -87,11 +89,12 @@ def next_ms(state: State) -> int | None:
 
 
 def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
-    """Skip the moments that are too late to run. If there are none, handle the next moment."""
+    """Skip the occurrences that are too late to run. If there are none, handle the next one."""
     moments = schedule.moments
     late = bisect_left(moments, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
     if late == len(moments) and not schedule.is_last_known:
-        schedule.is_behind = True  # Only the leader can tell whether newer moments are late too.
+        # Only the leader can tell whether newer occurrences are late too.
+        schedule.is_behind = True
         return
     missed = late - _late_runs(schedule, late, now_ms)
     if missed > 0:
@@ -102,15 +105,18 @@ def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
 
 
 def _late_runs(schedule: Schedule, late: int, now_ms: int) -> int:
-    """How many of the *late* moments run."""
+    """How many of the *late* overdue occurrences should still run, according to `catch_up`."""
     catch_up = schedule.definition.catch_up
     if catch_up is CatchUp.LATEST and bisect_right(schedule.moments, now_ms) > late:
-        return 0  # The latest moment that is due is on time, so no late moment runs.
+        return 0  # The most recent due occurrence is on time, so the overdue ones are dropped.
     return min(late, CAUGHT_UP_MAX[catch_up])
 
 
 def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool:
-    """Submit the task of a moment, or do what `overlap` says; False if the memory is full."""
+    """Submit the task for an occurrence, or apply the schedule's `overlap` policy.
+
+    Returns False if the queue or the memory quota is full.
+    """
     overlap = schedule.definition.overlap
     if overlap is Overlap.ALLOW or schedule.key not in state.schedules.open_tasks:
         return _submit(state, schedule, moment_ms, now_ms)
@@ -121,7 +127,7 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):
-        schedule.queued_ms = moment_ms  # The moment is due as soon as the earlier task has ended.
+        schedule.queued_ms = moment_ms  # Submit the task once the earlier task has ended.
     return True
 
 
@@ -134,7 +140,7 @@ def _cancel_open(state: State, schedule: Schedule) -> None:
 
 
 def _submit(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool:
-    """Submit the task of a moment, unless it exists; False if the queue or the memory is full."""
+    """Submit an occurrence's task unless it exists. Return False if the queue or memory is full."""
     reply = submit(state, schedule, moment_ms, task_id_of(schedule.key, moment_ms))
     if isinstance(reply, Refused) and reply.refusal in (Refusal.CLUSTER_FULL, Refusal.QUEUE_FULL):
         schedule.held_until_ms = now_ms + FULL_PAUSE_MS

@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def check(state: State) -> Iterator[str]:
-    """One sentence per violated invariant."""
+    """Yield a message for each violated invariant."""
     yield from _open_tasks(state)
     yield from _collections(state)
     for key, schedule in state.schedules.by_key.items():
@@ -20,7 +20,7 @@ def check(state: State) -> Iterator[str]:
 
 
 def _open_tasks(state: State) -> Iterator[str]:
-    """The unfinished tasks of each schedule are known."""
+    """`open_tasks` lists exactly the unfinished tasks of each schedule."""
     expected: dict[tuple[str, str], list[str]] = {}
     for namespace, space in state.spaces.items():
         for task in space.tasks.values():
@@ -32,7 +32,7 @@ def _open_tasks(state: State) -> Iterator[str]:
 
 
 def _collections(state: State) -> Iterator[str]:
-    """The timers, the list for the leader and the counts follow from the schedules."""
+    """The timers, `unplanned` and the counters are consistent with the schedules."""
     schedules = state.schedules
     for schedule in schedules:
         timer = schedules.timer_of(schedule)
@@ -44,7 +44,7 @@ def _collections(state: State) -> Iterator[str]:
     if list(schedules.timers) != sorted(timed, key=by_timer):
         yield "the timers do not match the schedules"
     if schedules.unplanned != {each.number: each for each in schedules if each.needs_moments}:
-        yield "the schedules that need moments are not those in the list for the leader"
+        yield "schedules.unplanned does not match the schedules that need moments"
     paused = sum(each.is_paused for each in schedules)
     if schedules.paused != paused:
         yield f"{schedules.paused} schedules counted as paused, {paused} found"
@@ -57,11 +57,11 @@ def _collections(state: State) -> Iterator[str]:
 
 
 def _moments(state: State, schedule: Schedule) -> Iterator[str]:
-    """Moments are in order, and each task has one."""
+    """A schedule's occurrences are sorted, and each of its unfinished tasks has a `run_at_ms`."""
     moments = (schedule.after_ms, *schedule.moments)
     if any(later <= earlier for earlier, later in pairwise(moments)):
         yield f"schedule {schedule.name} has its moments in the wrong order: {moments}"
     for task_id in state.schedules.open_tasks.get(schedule.key, ()):
         task = state.spaces[schedule.namespace].tasks[task_id]
         if task.run_at_ms is None:
-            yield f"task {task_id} of schedule {schedule.name} has no moment"
+            yield f"task {task_id} of schedule {schedule.name} has no run_at_ms"

@@ -28,16 +28,17 @@ class LastRun(NamedTuple):
 
 
 class ScheduleView(NamedTuple):
-    """A schedule as it was at the log index of the answer. Times are calendar time in ms."""
+    """A schedule as it was when the query was answered. Times are calendar time in ms."""
 
     name: str
     definition: Definition
     is_paused: bool
     note: str | None
-    after_ms: int  # All moments up to this time are done.
-    moments: tuple[int, ...]  # The next moments, as far as they are known.
+    after_ms: int  # All occurrences up to this time have been handled.
+    moments: tuple[int, ...]  # The next occurrences, as far as they are known.
     is_last_known: bool  # Whether the schedule ends with the last of `moments`.
-    queued_ms: int | None  # A moment that waits until the schedule's tasks have ended.
+    # An occurrence that is postponed until the schedule's earlier tasks have ended.
+    queued_ms: int | None
     last: LastRun | None
     submitted: int
     missed: int
@@ -52,7 +53,10 @@ class SchedulePage(NamedTuple):
 
 
 class ScheduleCounts(NamedTuple):
-    """The number of schedules, and totals of all moments. The totals include deleted schedules."""
+    """The number of schedules, and how many occurrences were submitted, missed and skipped.
+
+    The occurrence counts include deleted schedules.
+    """
 
     active: int
     paused: int
@@ -62,7 +66,7 @@ class ScheduleCounts(NamedTuple):
 
 
 class Unplanned(NamedTuple):
-    """A schedule that needs its next moments: see `Plan`."""
+    """A schedule whose next occurrences the leader must compute: see `Plan`."""
 
     namespace: str
     name: str
@@ -75,7 +79,7 @@ class Unplanned(NamedTuple):
 
 
 class ZonedPage(NamedTuple):
-    """Schedules whose moments depend on time zone data, and the cursor of the next page."""
+    """Schedules whose occurrences depend on time zone data, and the cursor of the next page."""
 
     schedules: tuple[Unplanned, ...]
     next: ScheduleKey | None
@@ -94,28 +98,28 @@ class ListSchedules(Query[SchedulePage]):
     """The schedules of a namespace."""
 
     limit: int = 50
-    cursor: str | None = None  # `next` of the previous page.
+    cursor: str | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
 
 
 @dataclass(frozen=True, slots=True)
 class CountSchedules(Query[ScheduleCounts]):
-    """The schedules of all namespaces."""
+    """Count the schedules of all namespaces."""
 
 
 @dataclass(frozen=True, slots=True)
 class ListUnplanned(Query[tuple[Unplanned, ...]]):
-    """Schedules that need moments, in no defined order."""
+    """The schedules whose next occurrences the leader must compute, in no defined order."""
 
     limit: int
 
 
 @dataclass(frozen=True, slots=True)
 class ListZoned(Query[ZonedPage]):
-    """The schedules in a time zone other than UTC whose moments are known."""
+    """The schedules that use a time zone other than UTC and have computed occurrences."""
 
     limit: int  # How many schedules are examined.
-    cursor: ScheduleKey = ("", "")  # `next` of the previous page.
+    cursor: ScheduleKey = ("", "")  # The `next` cursor of the previous page.
 
 
 def get(state: State, query: GetSchedule) -> ScheduleView | None:
@@ -137,7 +141,7 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
 
 
 def count(state: State, _query: CountSchedules) -> ScheduleCounts:
-    """The counters."""
+    """The number of schedules and their occurrence counters."""
     schedules = state.schedules
     return ScheduleCounts(
         len(schedules) - schedules.paused,
@@ -149,12 +153,12 @@ def count(state: State, _query: CountSchedules) -> ScheduleCounts:
 
 
 def list_unplanned(state: State, query: ListUnplanned) -> tuple[Unplanned, ...]:
-    """What the leader needs to compute moments."""
+    """The schedules whose next occurrences the leader must compute."""
     return tuple(map(_unplanned, islice(state.schedules.unplanned.values(), query.limit)))
 
 
 def list_zoned(state: State, query: ListZoned) -> ZonedPage:
-    """What a new leader needs to compare the known moments with its own time zone data."""
+    """A page of non-UTC schedules, which a new leader checks against its own time zone data."""
     page = list(islice(state.schedules.after(query.cursor), query.limit))
     zoned = (
         _unplanned(schedule)

@@ -1,8 +1,8 @@
 """The records of schedules, and the collections derived from them. Makes no decisions.
 
-Moments are calendar dates in milliseconds. The state machine does not compute them, because time
-zone data differ between hosts. The leader puts the next moments into the log
-(`cluster/replication/schedule_planner.py`).
+An occurrence (`moment` in the code) is a calendar time, in milliseconds, at which a schedule is
+due. The state machine does not compute occurrences, because time zone data differ between hosts.
+The leader puts the next occurrences into the log (`cluster/replication/schedule_planner.py`).
 """
 
 from __future__ import annotations
@@ -18,26 +18,28 @@ from quorate.cluster.state_machine.model import Task, due_key
 from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-MOMENTS_MIN = 5  # A schedule with fewer known moments gets more from the leader.
-SET_BACK_MS = 60_000  # If the calendar is set back by more than this, moments may be repeated.
+# The leader computes more occurrences when a schedule has fewer than this many left.
+MOMENTS_MIN = 5
+SET_BACK_MS = 60_000  # If the calendar is set back by more than this, occurrences may be repeated.
 
 ScheduleKey = tuple[str, str]  # Namespace and name.
 
 
 class Overlap(StrEnum):
-    """What happens at a moment when an earlier task of the schedule has not ended."""
+    """What to do when a schedule is due while one of its earlier tasks is still unfinished."""
 
-    SKIP = "skip"  # No task is submitted for this moment.
+    SKIP = "skip"  # No task is submitted for this occurrence.
     ALLOW = "allow"
-    QUEUE = "queue"  # The moment waits until the task has ended. At most one moment waits.
+    # Submit the new task once the earlier one has ended. At most one occurrence is queued.
+    QUEUE = "queue"
     REPLACE = "replace"  # The earlier task is cancelled.
 
 
 class CatchUp(StrEnum):
-    """Which moments run late after an outage or a pause."""
+    """Which missed occurrences are run after an outage or a pause."""
 
     LATEST = "latest"
-    ALL = "all"  # All missed moments run, but at most the newest hundred.
+    ALL = "all"  # Run all missed occurrences, up to the 100 most recent.
     NONE = "none"
 
 
@@ -45,14 +47,15 @@ class Timing(NamedTuple):
     """When a schedule is due: `cron` or `every_ms`. The leader interprets it."""
 
     cron: tuple[str, ...] = ()
-    every_ms: int | None = None  # The first interval begins at `starts_at_ms`, or in 1970.
+    # Intervals count from `starts_at_ms`, or from the Unix epoch if that is not set.
+    every_ms: int | None = None
     timezone: str = "UTC"
     starts_at_ms: int | None = None
     ends_at_ms: int | None = None
 
 
 class Definition(NamedTuple):
-    """What a client sets for a schedule."""
+    """The settings of a schedule, as given by the client."""
 
     timing: Timing
     payload: bytes
@@ -90,30 +93,33 @@ class Schedule:
     namespace: str
     name: str
     definition: Definition
-    number: int  # A new timing gets a new number, so that outdated plans can be recognized.
-    after_ms: int  # All moments up to this time are done.
-    moments: tuple[int, ...] = ()  # The next moments, as far as the leader has computed them.
+    # Changes whenever the schedule's timing changes, so that an outdated `Plan` can be detected.
+    number: int
+    after_ms: int  # All occurrences up to this time have been handled.
+    moments: tuple[int, ...] = ()  # The next occurrences, as far as the leader has computed them.
     is_last_known: bool = False  # Whether the schedule ends with the last of `moments`.
-    is_behind: bool = False  # Whether all `moments` are late, so that newer ones are needed.
-    queued_ms: int | None = None  # A moment that waits until the schedule's tasks have ended.
+    # True if all times in `moments` are overdue, so the leader must compute later ones.
+    is_behind: bool = False
+    # An occurrence that is postponed until the schedule's earlier tasks have ended.
+    queued_ms: int | None = None
     held_until_ms: int = 0  # When to try again after the memory or the queue was full.
     is_paused: bool = False
     note: str | None = None  # Why the schedule is paused.
-    last_ms: int | None = None  # The newest moment for which there was a task.
+    last_ms: int | None = None  # The latest occurrence for which a task was submitted.
     last_task_id: str | None = None
     submitted: int = 0  # How many tasks the schedule has submitted.
-    missed: int = 0  # Moments that passed during an outage or a pause.
-    skipped: int = 0  # Moments that were skipped because an earlier task had not ended.
+    missed: int = 0  # Occurrences that passed during an outage or a pause.
+    skipped: int = 0  # Occurrences that were skipped because an earlier task had not ended.
     timer: int | None = None  # When it is due next: a `due_key` in calendar time.
 
     @property
     def key(self) -> ScheduleKey:
-        """The key under which it is stored."""
+        """The key under which the schedule is stored."""
         return self.namespace, self.name
 
     @property
     def needs_moments(self) -> bool:
-        """Whether the leader must compute its next moments."""
+        """Whether the leader must compute this schedule's next occurrences."""
         is_short = self.is_behind or len(self.moments) < MOMENTS_MIN
         return is_short and not self.is_last_known and not self.is_paused
 
@@ -123,7 +129,7 @@ by_timer = attrgetter("timer")
 
 
 class Schedules:
-    """All schedules, with what is due next and the tasks that have not ended."""
+    """All schedules, their timers, and their unfinished tasks."""
 
     __slots__ = (
         "_listing",
@@ -142,8 +148,10 @@ class Schedules:
         self.by_key: dict[ScheduleKey, Schedule] = {}
         self._listing: Ordered[Schedule] = Ordered(_by_key)
         self.timers: Ordered[Schedule] = Ordered(by_timer)
-        self.unplanned: dict[int, Schedule] = {}  # Schedules that need moments, by number.
-        # The ids of unfinished tasks, also of schedules that were deleted meanwhile.
+        # The schedules whose next occurrences the leader must compute, by schedule number.
+        self.unplanned: dict[int, Schedule] = {}
+        # The ids of each schedule's unfinished tasks. They are kept even if the schedule is
+        # deleted.
         self.open_tasks: dict[ScheduleKey, dict[str, None]] = {}
         self.paused = 0  # Number of paused schedules.
         # The following counters never decrease.
@@ -184,7 +192,7 @@ class Schedules:
         self.refresh(schedule)
 
     def refresh(self, schedule: Schedule) -> None:
-        """Update the timer and the list for the leader after a change of *schedule*."""
+        """Update `timers` and `unplanned` after *schedule* has changed."""
         timer = self.timer_of(schedule)
         if timer != schedule.timer:
             if schedule.timer is not None:
@@ -198,7 +206,10 @@ class Schedules:
             self.unplanned.pop(schedule.number, None)
 
     def begin_anew(self, schedule: Schedule, now_ms: int) -> None:
-        """Drop the known moments. The schedule continues with its first moment after *now_ms*."""
+        """Drop the known occurrences.
+
+        The schedule continues with its first occurrence after *now_ms*.
+        """
         self._untie(schedule)
         self.newest_number += 1
         schedule.number = self.newest_number
@@ -208,10 +219,10 @@ class Schedules:
         self.refresh(schedule)
 
     def calendar_set_back(self, now_ms: int) -> None:
-        """Restart the schedules that would otherwise wait until the calendar has caught up.
+        """Restart the schedules that would otherwise stall because the clocks were set back.
 
-        A repeated moment gives the same task id, so a second task is submitted only if the first
-        one was removed meanwhile.
+        A repeated occurrence gives the same task id, so a second task is submitted only if the
+        first one was removed meanwhile.
         """
         for schedule in self.by_key.values():
             if schedule.after_ms > now_ms + SET_BACK_MS:
@@ -234,7 +245,7 @@ class Schedules:
         self._refresh_queued(key)
 
     def task_ended(self, task: Task) -> None:
-        """Record that a task of a schedule has ended. A queued moment may then become due."""
+        """Record that a schedule's task has ended. A postponed occurrence may then become due."""
         key = _key_of(task)
         tasks = self.open_tasks[key]
         del tasks[task.id]
@@ -264,10 +275,10 @@ def _key_of(task: Task) -> ScheduleKey:
 
 
 def _start_ms(schedule: Schedule) -> int:
-    """When the task of the next moment is submitted: a random time later if there is jitter.
+    """When to submit the task for the next occurrence, including the random jitter delay.
 
-    It is never later than the following moment. The random time comes from a hash of the moment, so
-    it is the same on every node.
+    The result is never later than the following occurrence. The delay comes from a hash of the
+    occurrence, so it is the same on every node.
     """
     first = schedule.moments[0]
     jitter_ms = schedule.definition.jitter_ms
@@ -280,7 +291,7 @@ def _start_ms(schedule: Schedule) -> int:
 
 
 def task_id_of(key: ScheduleKey, moment_ms: int) -> str:
-    """The id of a moment's task: a UUID of version 8 (RFC 9562, §5.8), the same on every node."""
+    """The task id for an occurrence: a version 8 UUID (RFC 9562, §5.8), the same on every node."""
     namespace, name = key
     written = f"{len(namespace)}:{namespace}{name}:{moment_ms}".encode()
     digits = blake2b(written, digest_size=16).hexdigest()

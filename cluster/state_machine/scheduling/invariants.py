@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def check(state: State) -> Iterator[str]:
-    """One sentence per violated invariant."""
+    """Yield a message for each violated invariant."""
     yield from _pending(state)
     yield from _partitions(state)
     yield from _groups(state)
@@ -108,7 +108,7 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
 def _tasks(
     partition: QueuePartition, place: Head, type_: str, *, is_apart: bool = False
 ) -> Iterator[str]:
-    """The tasks of a place are in order and belong there."""
+    """The tasks of a sub-queue or lane are sorted, and each of them belongs in it."""
     name = f"sub-queue {type_} of {partition.key}"
     tasks = list(place.tasks)
     turns = [task.turn for task in tasks]
@@ -117,7 +117,7 @@ def _tasks(
     if not tasks or place.turn != (None if is_apart or place.closed_gates else turns[0]):
         yield f"{name}: its turn differs from its first task's"
     elif place.turn is not None and place.order != place.order_of(place.turn):
-        yield f"{name}: its order does not match its tenant's turn"
+        yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
         if is_apart != (task.run is not None and task.run.is_suspect):
             yield f"task {task.id}: is_suspect does not match its sub-queue"
@@ -126,7 +126,7 @@ def _tasks(
         if task.status is not TaskStatus.PENDING:
             yield f"task {task.id} is {task.status}, but in a sub-queue"
         if not is_apart and task.kind.head is not place:
-            yield f"task {task.id} waits in another place than its kind names"
+            yield f"task {task.id} is not in the sub-queue or lane that kind.head points to"
 
 
 def _groups(state: State) -> Iterator[str]:
@@ -184,9 +184,9 @@ def _nodes(state: State) -> Iterator[str]:
 
 
 def _matched(state: State) -> Iterator[str]:
-    """No task waits if a worker with free slots serves it and all its gates are open.
+    """No task waits if a worker with a free slot can run it and no limit blocks it.
 
-    Exceptions are paused queues, and a match that did not finish.
+    This does not apply to paused queues, or after a scheduler pass that stopped early.
     """
     if state.groups.fresh:
         return

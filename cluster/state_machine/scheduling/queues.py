@@ -45,12 +45,13 @@ class Queue:
         self.name = name
         self.settings = NO_SETTINGS
         self.gate: Gate | None = None  # Limits how many tasks start and run; None: no limit.
-        self.tenant_gates: dict[str | None, Gate] | None = None  # The same for each tenant.
+        # The gates that enforce the queue's per-tenant limits, by tenant.
+        self.tenant_gates: dict[str | None, Gate] | None = None
         self.tenant_weights: dict[str, int] = {}
-        self.tenants: Tenants | None = None  # The tenants that take turns, if there are any.
+        self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
         self.turns = turns  # Shared by all queues of the namespace.
-        self.served = turns.first()  # Its counter in `turns`.
+        self.served = turns.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = dict.fromkeys(TaskStatus, 0)
         self.size = 0  # Number of tasks.
@@ -60,7 +61,7 @@ class Queue:
 
     @property
     def has_turns(self) -> bool:
-        """Whether tenants take turns in this queue, or this queue takes turns with others."""
+        """Whether fair scheduling applies, either between this queue's tenants or among queues."""
         return self.tenants is not None or self.turns.weighted > 0
 
     @property
@@ -81,7 +82,7 @@ class Queue:
         return level
 
     def oldest_place(self) -> int | None:
-        """The place of the task that has been pending the longest."""
+        """The arrival position (see `place_of`) of the task that has been pending the longest."""
         oldest = None
         for priority, level in self.pending.items():
             task = level.first

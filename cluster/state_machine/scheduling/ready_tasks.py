@@ -29,7 +29,7 @@ def partition_key(task: Task) -> PartitionKey:
 
 
 class Ready:
-    """Every pending task that does not wait for a key, in exactly one sub-queue."""
+    """Holds each pending task in exactly one sub-queue, except tasks that wait for their key."""
 
     __slots__ = ("by_queue", "flow", "partitions", "suspects")
 
@@ -72,7 +72,7 @@ class Ready:
             del self.by_queue[partition.key[:2]]
 
     def place_for(self, kind: SharedKind, partition: QueuePartition) -> Head:
-        """Where tasks of *kind* wait. If the place is new, the caller must add a task to it."""
+        """The sub-queue or lane for tasks of *kind*. If it is new, the caller must add a task."""
         if kind.is_limited:
             return self._lane(partition, kind)
         return partition.sub_queues.get(kind.type) or self._sub_queue(partition, kind)
@@ -84,7 +84,7 @@ class Ready:
             self._remove_suspect(task)
             return
         head = task.kind.head
-        assert head is not None, "a pending task has a place"
+        assert head is not None, "a pending task must have a sub-queue or lane"
         head.tasks.remove(task)
         if task.turn == head.turn:
             head.refresh()
@@ -118,7 +118,7 @@ class Ready:
         return lane
 
     def _join(self, head: Head, kind: SharedKind) -> None:
-        """Make a tenant's new tasks subject to the tenant's turns and limits."""
+        """Register a new sub-queue or lane for fair scheduling and for its tenant's limits."""
         if head.home.tenants is not None:
             head.share = head.home.tenants.join(head.tenant, head)
         if kind.has_gates:
@@ -126,7 +126,7 @@ class Ready:
             self.flow.attach(head, gates)
 
     def _begin_turns(self, home: Queue, key: QueueKey) -> None:
-        """Let the tenants of a queue take turns, because its first tenant has arrived."""
+        """Start fair scheduling in a queue that has just received its first task with a tenant."""
         tenants = home.tenants = Tenants(home.tenant_weights)
         for partition in self.by_queue[key]:
             for head in partition.places():
@@ -134,7 +134,7 @@ class Ready:
                 head.refresh()
 
     def _close(self, kind: SharedKind, head: Head) -> None:
-        """Remove a place where no tasks wait any more."""
+        """Remove a sub-queue or lane that has become empty."""
         kind.head = None
         partition = self.partitions[kind.partition_key]
         home = kind.home
@@ -159,7 +159,10 @@ class Ready:
         self.close_if_idle(partition)
 
     def add_suspect(self, partition: QueuePartition, task: Task) -> None:
-        """Add a pending suspect to the suspects with the same type, tenant and limits."""
+        """Add a suspect (a task whose worker was lost) to the matching sub-queue of suspects.
+
+        There is one such sub-queue for each combination of type, tenant and limits.
+        """
         kind = task.kind
         key = (kind.type, kind.tenant, kind.limits)
         sub_queue = partition.suspects.get(key)

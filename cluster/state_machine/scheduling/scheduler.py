@@ -1,11 +1,11 @@
 """Assigns pending tasks to workers with free slots.
 
-It runs after every command, so between two commands no task waits if a worker with free slots
-serves it. `match` therefore checks only what the command made available (`WorkerGroups.fresh`), and
-never tasks that no connected worker serves.
+The scheduler runs after every command. Afterwards, no task is left waiting that a worker with a
+free slot could run. `match` therefore checks only what the command made available
+(`WorkerGroups.fresh`), and never tasks that no connected worker serves.
 
-Short tasks are also *leased ahead*: they wait in a busy worker, so that a slot does not stay empty
-while the cluster commits the result of its last task.
+Short tasks are also *prefetched* (`lease_ahead`). They wait in a busy worker, so that a slot does
+not stay empty while the cluster commits the result of its last task.
 """
 
 from __future__ import annotations
@@ -19,17 +19,21 @@ from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, 
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
-LEASES_MAX = 1_000  # Limit per match, reached only if a command frees slots of many workers.
-AHEAD_BYTES_MAX: Final = 16 << 10  # Larger payloads take too long to send to be leased ahead.
-AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not leased ahead.
+# The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
+# many workers.
+LEASES_MAX = 1_000
+# Tasks with larger payloads are not prefetched, because sending them takes too long.
+AHEAD_BYTES_MAX: Final = 16 << 10
+AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
 
 def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
-    The task with the lowest turn goes first, to the least loaded worker that serves it. If a task
-    has expired, it is ended instead, which takes one of the log entry's `units_left`. If these
-    units or the `LEASES_MAX` leases are used up, `fresh` is kept for the next match.
+    The task with the lowest sort key (`turn`) goes first, to the least loaded worker that serves
+    it. An expired task is ended instead, which costs one unit of the log entry's work budget
+    (`units_left`). The pass stops early when that budget runs out or after `LEASES_MAX` leases. The
+    remaining work then stays in `fresh` for the next pass.
     """
     fresh = state.groups.fresh
     token_max = state.newest_token + LEASES_MAX
@@ -54,8 +58,9 @@ def match(state: State) -> None:
 def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
     """The sub-queues and worker groups to serve.
 
-    Tenants may have begun to take turns after a sub-queue was added to *fresh*. Its worker groups
-    are then served instead, because only they compare the sub-queues of all tenants.
+    A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
+    That sub-queue is then replaced by its worker groups, because only a worker group compares the
+    sub-queues of all tenants.
     """
     sources: list[SubQueue | WorkerGroup] = []
     for source in fresh:
@@ -67,7 +72,7 @@ def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | Worke
 
 
 def _serve_all(state: State, sources: list[SubQueue | WorkerGroup], token_max: int) -> None:
-    """Repeatedly serve the sub-queue or worker group whose first task has the lowest turn."""
+    """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key."""
     sub_queues = [source.best() for source in sources]
     turns = [
         (sub_queue.turn, at) for at, sub_queue in enumerate(sub_queues) if sub_queue is not None
@@ -77,7 +82,7 @@ def _serve_all(state: State, sources: list[SubQueue | WorkerGroup], token_max: i
         turn, at = turns[0]
         sub_queue = sources[at].best()
         if sub_queue is not None and sub_queue.turn != turn:
-            # The first task was leased through another of the *sources*, which also contained it.
+            # The heap entry is stale: its task was already leased through another of the *sources*.
             heapreplace(turns, (sub_queue.turn, at))
         elif sub_queue is None or not _serve(state, sub_queue, token_max):
             heappop(turns)
@@ -89,7 +94,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
     if worker is None or state.newest_token == token_max:
         return False
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue with a turn has a task"
+    assert task is not None, "a sub-queue whose turn is set must have a task"
     run = task.run
     if run is not None and run.unstarted_by:
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
@@ -126,7 +131,7 @@ def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
 
 
 def lease_ahead(state: State) -> None:
-    """Lease tasks ahead to the workers that reported an outcome in this log entry, round robin.
+    """Prefetch tasks, round robin, for the workers that reported an outcome in this log entry.
 
     Only an outcome shows that a worker makes progress, so a stuck or dead worker gets nothing.
     This is the last step of an entry, so the free slots of all workers are filled first.
@@ -142,7 +147,7 @@ def lease_ahead(state: State) -> None:
 
 
 def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
-    """Lease the next task ahead to *worker*, and return whether that was possible.
+    """Try to prefetch the next task for *worker*, and return whether that succeeded.
 
     If the next task must wait for a free slot, no later task is leased in its place.
     """
@@ -156,7 +161,7 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     if len(worker.leases) >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
         return False
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue with a turn has a task"
+    assert task is not None, "a sub-queue whose turn is set must have a task"
     if not _may_wait_in_worker(state, task):
         return False
     leases.grant(state, task, worker)
@@ -171,7 +176,7 @@ def _may_wait_in_worker(state: State, task: Task) -> bool:
         return False
     run = task.run
     # A task whose last worker was lost may have caused the crash. It must wait for a free slot,
-    # because a task that is leased ahead would not become a suspect after another crash.
+    # because a task that is prefetched would not become a suspect after another crash.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:

@@ -1,7 +1,7 @@
-"""Sub-queues: pending tasks that the same workers serve, with the next one first.
+"""Sub-queues: sorted groups of pending tasks that the same workers can run.
 
 A *sub-queue* contains the pending tasks of one namespace, queue, type and set of required tags, so
-a worker serves either all of them or none. Tasks that name limits or a tenant are in sub-queues of
+a worker serves either all of them or none. Tasks that have limits or a tenant are in sub-queues of
 their own, one for each type and set of limits. Such a `LimitedSubQueue` has a *lane* for each
 tenant.
 
@@ -32,7 +32,7 @@ by_order = attrgetter("order")
 
 
 class Head(Waiter):
-    """A place where tasks of one tenant wait, with the position of its next task."""
+    """The base class of sub-queues and lanes: a sorted list of one tenant's pending tasks."""
 
     __slots__ = ("home", "order", "share", "tasks", "tenant", "turn")
 
@@ -40,15 +40,16 @@ class Head(Waiter):
         super().__init__()
         self.home = home
         self.tenant = tenant
-        self.share: Tenant | None = None  # The tenant's turns, if tenants take turns.
+        # The tenant's fair scheduling state; None if the queue has no tenants.
+        self.share: Tenant | None = None
         self.tasks: Ordered[Task] = Ordered(by_turn)
-        # The turn of the next task here; None if no task may be leased.
+        # The sort key (`Task.turn`) of the next task; None if no task may be leased.
         self.turn: int | None = None
         # The sort key. It equals `turn` unless the queue alternates between tenants.
         self.order = 0
 
     def next_turn(self) -> int | None:
-        """The turn of the first task, or None if no task may be leased."""
+        """The sort key (`turn`) of the first task, or None if no task may be leased."""
         first = self.tasks.first
         return None if first is None or self.closed_gates else first.turn
 
@@ -57,7 +58,7 @@ class Head(Waiter):
         """The sub-queue in which the scheduler finds these tasks."""
 
     def order_of(self, turn: int) -> int:
-        """The sort key for a next task with this turn."""
+        """Combine the next task's sort key, *turn*, with the tenant's rank, if there is one."""
         return turn if self.share is None else self.share.rank + turn
 
 
@@ -188,7 +189,7 @@ class QueuePartition(Waiter):
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has neither tasks nor workers."""
+        """Whether the partition has neither tasks nor workers."""
         return not (self.count or self.groups or self.suspects)
 
     def every(self) -> list[SubQueue]:
@@ -197,7 +198,7 @@ class QueuePartition(Waiter):
         return [*self.sub_queues.values(), *limited]
 
     def places(self) -> list[Head]:
-        """Every place where tasks wait, except those of suspects."""
+        """All sub-queues and lanes that directly hold tasks, except sub-queues of suspects."""
         places: list[Head] = [*self.sub_queues.values()]
         for by_limits in self.limited.values():
             for sub_queue in by_limits.values():
@@ -229,10 +230,10 @@ def _earlier(best: SubQueue | None, other: SubQueue | None) -> SubQueue | None:
 
 
 def next_of(found: list[SubQueue]) -> SubQueue:
-    """The sub-queue that is next if tenants or queues take turns.
+    """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
 
     Within a queue, the tenant whose turn it is comes first. Between queues without weights, the
-    task with the lowest turn comes first (`turn_of`). Between queues with weights, the highest
+    task with the lowest sort key comes first (`turn_of`). Between queues with weights, the highest
     priority comes first, and then the queue whose turn it is.
     """
     by_home: dict[Queue, SubQueue] = {}
@@ -248,5 +249,5 @@ def next_of(found: list[SubQueue]) -> SubQueue:
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
     home = sub_queue.home
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue with a turn has a next task"
+    assert task is not None, "a sub-queue whose turn is set must have a next task"
     return -task.kind.priority, max(home.served, home.turns.clock), task.turn

@@ -36,7 +36,7 @@ class Node:
 
     def __init__(self, id_: str) -> None:
         self.id = id_
-        self.is_suspended = False  # If true, its worker groups get no tasks.
+        self.is_suspended = False  # If true, the workers connected to this node get no tasks.
         self.groups: dict[Profile, WorkerGroup] = {}
 
 
@@ -87,7 +87,7 @@ class WorkerGroup:
 
 
 class WorkerGroups:
-    """Every active worker, in exactly one worker group."""
+    """All worker groups. Each active worker belongs to exactly one of them."""
 
     __slots__ = ("by_profile", "by_queue", "fresh", "nodes", "of_worker", "reporting", "reserved")
 
@@ -97,9 +97,10 @@ class WorkerGroups:
         self.nodes: dict[str, Node] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
         self.reserved: dict[int, Worker] = {}  # Workers reserved for suspects, by worker number.
-        # Sub-queues with new tasks and worker groups with new free slots since the last match.
+        # The sub-queues that gained tasks and the worker groups that gained free slots since the
+        # last scheduler pass.
         self.fresh: dict[SubQueue | WorkerGroup, None] = {}
-        # The workers that lease ahead and have reported an outcome in this log entry, by number.
+        # The workers that prefetch tasks and have reported an outcome in this log entry, by number.
         self.reporting: dict[int, Worker] = {}
 
     def enlist(self, worker: Worker, ready: Ready) -> None:
@@ -142,7 +143,7 @@ class WorkerGroups:
         self.seat(worker, free_slots)
 
     def look_again(self, groups: Iterable[WorkerGroup]) -> None:
-        """Include worker groups in the next match although they gained no slots.
+        """Make the next scheduler pass check *groups*, even though they gained no free slots.
 
         They are sorted, so that the order is the same on every node.
         """
@@ -181,7 +182,7 @@ class WorkerGroups:
         worker.blocked_slots = slots
 
     def reserve(self, worker: Worker) -> None:
-        """Reserve a worker for a suspect, so that the worker gets no other tasks."""
+        """Stop giving a worker ordinary tasks, so that it can run a suspect task in isolation."""
         worker.is_reserved = True
         self.reserved[worker.number] = worker
         self.seat(worker, worker.free_slots)
@@ -199,13 +200,13 @@ class WorkerGroups:
         self.seat(worker, free_slots)
 
     def wait(self, kind: SharedKind, tasks: list[Task], ready: Ready) -> None:
-        """Add pending tasks of one kind, sorted by turn.
+        """Add pending tasks of one kind. *tasks* must be sorted by `turn`.
 
-        The next match needs to include them only if a worker has free slots now. When a worker
-        frees a slot later, the scheduler runs again anyway.
+        The next scheduler pass needs to include them only if a worker has free slots now. When a
+        worker frees a slot later, the scheduler runs again anyway.
         """
         head = kind.head
-        # A place without tasks has been removed, so a new one is needed.
+        # Empty sub-queues and lanes are removed, so an empty `head` cannot be reused.
         if head is None or head.tasks.first is None:
             partition = ready.partitions.get(kind.partition_key) or self._open(kind, ready)
             head = kind.head = ready.place_for(kind, partition)
@@ -215,7 +216,7 @@ class WorkerGroups:
         self.look_at(head.offered_in())
 
     def look_at(self, sub_queue: SubQueue) -> None:
-        """Include a sub-queue in the next match if a worker that serves it has a free slot."""
+        """Make the next scheduler pass check a sub-queue, if one of its workers has a free slot."""
         available = [
             each for each in sub_queue.partition.groups if each.available.first is not None
         ]
@@ -225,7 +226,7 @@ class WorkerGroups:
             self.fresh[sub_queue] = None
 
     def wait_apart(self, task: Task, ready: Ready) -> None:
-        """Add a pending suspect, which `suspects.py` serves."""
+        """Queue a suspect (a task whose worker was lost) separately, for `suspects.py` to lease."""
         kind = task.kind
         ready.add_suspect(ready.partitions.get(kind.partition_key) or self._open(kind, ready), task)
 

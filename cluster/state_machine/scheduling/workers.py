@@ -2,9 +2,9 @@
 
 A session has a deadline; its leases have none. The deadline is in cluster time, which stops while
 there is no leader, so no lease is lost in an outage. Every message from a worker extends the
-session to `lease_ms` from now. A worker that sends nothing for that long is lost. But if it got its
-newest task less than `lease_ms` ago, its session is first extended once more, without new tasks. So
-a worker keeps every task for at least `lease_ms`.
+session to `lease_ms` from now. A worker that sends nothing for that long is declared lost. The
+exception is a worker that got its newest task less than `lease_ms` ago. Its session is extended
+once more, but it gets no new tasks. So a worker keeps every task for at least `lease_ms`.
 
 Workers connected to a *suspended* node, which the leader cannot reach, get no new tasks. They keep
 their sessions, deadlines and leases, so a slow node loses no tasks. A worker whose heartbeat
@@ -43,21 +43,21 @@ from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects
 
-# The first version of the rules in which a worker keeps every task for at least `lease_ms`.
+# The first state machine version in which a worker keeps every task for at least `lease_ms`.
 WHOLE_LEASES_FROM: Final = 3
-# The first version of the rules in which heartbeats name blocked slots.
+# The first state machine version in which heartbeats report blocked slots.
 BLOCKED_SLOTS_FROM: Final = 3
-# The first version of the rules in which workers state a code version.
+# The first state machine version in which workers report their code version.
 CODE_VERSIONS_FROM: Final = 3
 # The first version that counts the failed attempts of each worker.
 FAILURES_COUNTED_FROM: Final = 3
-AHEAD_FROM: Final = 3  # The first version of the rules in which tasks are leased ahead.
-LOST_REMEMBERED_MS: Final = 3_600_000  # Cluster time for which a lost worker stays listed.
+AHEAD_FROM: Final = 3  # The first state machine version in which tasks are prefetched.
+LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
 LOST_REMEMBERED_MAX: Final = 1_000
 
 
 def register(state: State, command: Register) -> Registered | Refused:
-    """Start a session. The worker gets no tasks before its first offer."""
+    """Start a session. The worker gets no tasks until it first offers slots."""
     worker = state.space(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
@@ -150,8 +150,8 @@ def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple
     for token, task_id in list(worker.leases.items()):
         task = tasks[task_id]
         run = task.run
-        assert run is not None, "a running task has a run"
-        assert run.leased_at_ms is not None, "a running task has the time of its lease"
+        assert run is not None, "a running task must have a Run record"
+        assert run.leased_at_ms is not None, "a running task must have a lease start time"
         if token not in named and run.leased_at_ms <= given_before_ms:
             leases.give_back(state, task, why="not delivered")
         elif run.cancel_requested:
@@ -207,15 +207,16 @@ def is_owed_time(state: State, worker: Worker) -> bool:
     if task_id is None or state.machine_version < WHOLE_LEASES_FROM:
         return False
     run = state.spaces[worker.namespace].tasks[task_id].run
-    assert run is not None, "a running task has a run"
-    assert run.leased_at_ms is not None, "a running task has the time of its lease"
+    assert run is not None, "a running task must have a Run record"
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
     return run.leased_at_ms + state.lease_ms > state.now.cluster_ms
 
 
 def wait_longer(state: State, worker: Worker) -> None:
-    """Extend a silent worker's session by `lease_ms`, without new tasks until it sends something.
+    """Extend a silent worker's session by `lease_ms`. It gets no new tasks until it responds.
 
-    The extension starts now and not at the newest lease, so that the sessions stay in order.
+    The extension counts from now rather than from the newest lease, so that `state.sessions` stays
+    sorted by deadline.
     """
     worker.is_silent = True
     worker.deadline_ms = state.now.cluster_ms + state.lease_ms
@@ -230,7 +231,7 @@ def doubt(state: State, worker: Worker, run: Run) -> None:
     """
     if state.machine_version < WHOLE_LEASES_FROM:
         return
-    assert run.leased_at_ms is not None, "a task that ran has the time of its lease"
+    assert run.leased_at_ms is not None, "a task that ran must have a lease start time"
     if worker.deadline_ms <= run.leased_at_ms + state.lease_ms:
         worker.is_silent = True
         state.groups.seat(worker, worker.free_slots)
@@ -245,7 +246,7 @@ def lose(state: State, worker: Worker) -> None:
 
 
 def remember(state: State, worker: Worker) -> None:
-    """Keep a lost worker, which has no leases left, listed for a while."""
+    """Keep a lost worker in the worker list for a while. It has no leases left at this point."""
     del state.sessions[worker.number]
     worker.deadline_ms = state.now.cluster_ms + LOST_REMEMBERED_MS
     state.lost[worker.number] = worker
@@ -288,11 +289,11 @@ def _lost(worker: Worker) -> Refused:
     )
 
 
-OPTIONS_KEPT_FROM: Final = 3  # The first version of the rules in which options are stored.
+OPTIONS_KEPT_FROM: Final = 3  # The first state machine version in which options are stored.
 
 
 def set_type_options(state: State, command: SetTypeOptions) -> Noted:
-    """Replace the options of the types that the command names."""
+    """Replace the default options of the task types listed in the command."""
     if state.machine_version < OPTIONS_KEPT_FROM:
         return Noted(is_news=False)
     stated: dict[str, TypeOptions | None] = dict.fromkeys(command.types)

@@ -1,4 +1,4 @@
-"""Flow control in snapshots: limits, the settings of queues, and whose turn it is.
+"""Flow control in snapshots: limits, the settings of queues, and fair scheduling counters.
 
 The units that running tasks use are not stored: they follow from the tasks.
 """
@@ -36,7 +36,7 @@ def load_limits(state: State, *rows: Row) -> None:
 
 
 def limit_rates(state: State) -> Iterator[Row]:
-    """When the rates of limits allow the next start."""
+    """The rate limiter state of each limit, which determines when the next task may start."""
     for limit in state.flow.listing:
         for tenant, free_from in _rates(state, limit.gates):
             yield *limit.key, tenant, free_from
@@ -75,7 +75,7 @@ def load_queues(state: State, namespace: str, *rows: Row) -> None:
 
 
 def tenants(space: Space) -> Iterator[Row]:
-    """The tenants that take turns, with their counters."""
+    """The tenants of each queue, with their fair scheduling counters."""
     for queue in space.queues:
         if queue.tenants is not None:
             clock = queue.tenants.clock, queue.tenants.starts
@@ -94,7 +94,7 @@ def load_tenants(state: State, namespace: str, *rows: Row) -> None:
 
 
 def tenant_rates(state: State, space: Space) -> Iterator[Row]:
-    """When the rates of tenants allow the next start."""
+    """The rate limiter state of each tenant, which determines when its next task may start."""
     for queue in space.queues:
         for tenant, free_from in _rates(state, queue.tenant_gates or {}):
             yield queue.name, tenant, free_from
@@ -115,12 +115,12 @@ def load_submissions(state: State, *rows: Row) -> None:
 
 
 def _rates(state: State, gates: dict[str | None, Gate]) -> Iterator[tuple[str | None, int]]:
-    """The rates that still depend on earlier starts."""
+    """Yield `(tenant, free_from)` for each gate whose rate limit still counts earlier starts."""
     for tenant, gate in sorted(gates.items(), key=_by_tenant):
         if gate.idle_from_ms() > state.flow.now_ms:
             yield tenant, gate.free_from
 
 
 def _by_tenant(item: tuple[str | None, object]) -> str:
-    """A sort key, because the order of these tables differs between nodes."""
+    """Sort gates by tenant name, because their insertion order differs between nodes."""
     return item[0] or ""

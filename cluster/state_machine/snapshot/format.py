@@ -1,9 +1,8 @@
 """The format of snapshots: the sections that `writer.py` writes and `reader.py` reads.
 
-A section is a numbered tuple of values that msgpack supports. It contains so few records that the
-writer and the reader need no second copy of the state and never block for long. Records are stored
-by column, one per field, in the order of their type's fields. New fields are appended with a
-default.
+A section is a numbered tuple of values that msgpack supports. Sections are small, so the writer and
+the reader need no second copy of the state and never block for long. Records are stored by column,
+one per field, in the order of their type's fields. New fields are appended with a default.
 
 Derived data (sub-queues, worker groups, timers, the listing, counts by status) is not stored: the
 reader rebuilds it with the code that normally updates it. The order of tables and sessions is kept.
@@ -60,7 +59,7 @@ class Form(NamedTuple):
     fields: Mapping[type, tuple[str, ...]]
 
 
-_RULES_OF_FORM_2 = 3  # The first version of the rules in which snapshots have the second form.
+_RULES_OF_FORM_2 = 3  # The first state machine version that uses snapshot format 2.
 _FORM_1 = Form(
     1,
     HEADER[: HEADER.index("machine_version") + 1],
@@ -77,7 +76,7 @@ _FORM_2 = Form(2, HEADER, FIELDS)
 
 
 def form_of(machine_version: int) -> Form:
-    """The snapshot format for a version of the rules.
+    """The snapshot format for a state machine version.
 
     All programs that support this version can read it.
     """

@@ -278,7 +278,8 @@ class Loader:
             raise ValueError(f"it has {len(state.ring)} events, expected {self._events_there}")
         if self._workers:
             raise ValueError(f"{len(self._workers)} workers have no session")
-        state.groups.fresh = self._fresh  # Replace the items that loading has added.
+        # Loading has added items to `fresh` as a side effect. Restore the snapshot's value.
+        state.groups.fresh = self._fresh
         self._is_whole = True
 
     def _records(self, of: type[R], columns: Sequence[Any], *, count: int) -> Iterator[R]:

@@ -18,8 +18,8 @@ from quorate.cluster.state_machine.tasks import cancel_and_retry, filtered_actio
 from quorate.cluster.state_machine.tasks.operations import OPEN_MAX, Operation, OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
-FILTERS_FROM = 3  # The first version of the rules with actions on tasks that match a filter.
-# One step may skip this many tasks, because skipping is cheaper than changing.
+FILTERS_FROM = 3  # The first state machine version with actions on tasks that match a filter.
+# One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20
 
 _WAITING = (
@@ -143,7 +143,8 @@ def _advance(state: State, operation: Operation) -> None:
         operation.cursor = cursor
         if task is not None:
             operation.done += 1
-            # `total` did not count tasks that were running at the start. They may be waiting now.
+            # `done` can exceed `total`: a task that was running at the start was not counted, but
+            # may be waiting by now.
             operation.total = max(operation.total, operation.done)
             # This changes the records that `looks` iterates over, so stop here.
             scan.act(state, task)

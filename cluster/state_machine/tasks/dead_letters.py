@@ -15,7 +15,7 @@ _Key = tuple[str | None, str | None]  # Queue and type; None means all.
 
 
 class DeadLetters:
-    """All failed tasks, sorted by the turn that each got when it failed."""
+    """All failed tasks, in the order in which they failed. The sort key is `Task.turn`."""
 
     __slots__ = ("_counts", "_tasks")
 
@@ -27,13 +27,13 @@ class DeadLetters:
         return iter(self._tasks)
 
     def add(self, task: Task) -> None:
-        """Add a failed task, whose turn must already be set."""
+        """Add a failed task, whose sort key (`turn`) must already be set."""
         self._tasks.add(task)
         for key in _keys(task):
             self._counts[key] = self._counts.get(key, 0) + 1
 
     def remove(self, task: Task) -> None:
-        """Remove a task. Call this before you change its turn."""
+        """Remove a task. Call this before you change its sort key (`turn`)."""
         self._tasks.remove(task)
         for key in _keys(task):
             left = self._counts.pop(key) - 1
@@ -41,7 +41,7 @@ class DeadLetters:
                 self._counts[key] = left
 
     def drain(self) -> Iterator[None]:
-        """Remove all tasks, some hundreds per step."""
+        """Remove all tasks, a few hundred per step."""
         return self._tasks.drain()
 
     def count(self, *, queue: str | None = None, type_: str | None = None) -> int:
@@ -53,14 +53,14 @@ class DeadLetters:
         return self._tasks.first
 
     def after(self, turn: int) -> Iterator[Task]:
-        """The tasks with later turns than *turn*, in order.
+        """The tasks whose sort key is greater than *turn*, oldest first.
 
         Do not add or remove tasks during the iteration.
         """
         return self._tasks.after(turn)
 
     def before(self, turn: int) -> Iterator[Task]:
-        """The tasks with earlier turns than *turn*, newest first.
+        """The tasks whose sort key is less than *turn*, newest first.
 
         Do not add or remove tasks during the iteration.
         """

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.model import Run, Task
     from quorate.cluster.state_machine.state import State
 
-COUNTED_FROM: Final = 3  # The first version of the rules that counts durations.
+COUNTED_FROM: Final = 3  # The first state machine version that counts durations.
 TYPES_MAX: Final = 100
 OTHER: Final = "_other"  # Stands for all types beyond `TYPES_MAX`. No real type has this name.
 BOUNDS_MS: Final[tuple[int, ...]] = (
@@ -120,7 +120,7 @@ def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
     """Count an attempt that has ended."""
     if state.machine_version < COUNTED_FROM:
         return
-    assert run.leased_at_ms is not None, "an attempt has the time of its lease"
+    assert run.leased_at_ms is not None, "an attempt must have a lease start time"
     found = task.kind.durations or _open(task)
     found.ran.add(state.now.cluster_ms - run.leased_at_ms)
     if has_failed:

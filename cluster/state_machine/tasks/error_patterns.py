@@ -3,7 +3,7 @@
 So `no file 'a' for order 12` and `no file 'b' for order 7` have the same pattern. Bulk actions
 select tasks by their pattern, so it must be the same on every node. That is why the regular
 expressions are limited to ASCII: versions of Python differ in which other characters they know. A
-change of the patterns needs a new version of the rules (`versions.py`).
+change of the patterns needs a new state machine version (`versions.py`).
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ PATTERN_WORK = 10
 _LINE_CHARACTERS_MAX = 2_048
 _BLANKS = " \t\r\n"
 _DIGIT = re.compile(r"\d", re.ASCII)
-# A quotation mark after a letter is an apostrophe, except in b'…'. A quotation without an end mark
-# continues in the next line.
+# A quotation mark after a letter is an apostrophe, except in b'…'. Quoted text without a closing
+# quote is assumed to continue on the next line.
 _QUOTED = re.compile(
     r"""["'`](?:(?<![\w…].)|(?<=\bb.))(?:(?<=")[^"]*+"?|(?<=')[^']*+'?|(?<=`)[^`]*+`?)""",
     re.ASCII,

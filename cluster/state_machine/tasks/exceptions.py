@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.memory import quota, sizes
 from quorate.cluster.state_machine.model import Run
 from quorate.cluster.state_machine.state import State
 
-KEPT_FROM = 3  # The first version of the rules in which exceptions are kept.
+KEPT_FROM = 3  # The first state machine version in which exceptions are kept.
 ATTEMPTS_MAX = 10
 
 

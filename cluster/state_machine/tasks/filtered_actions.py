@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.tasks.operations import Operation, OperationK
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 CHANGES_A_STEP_MAX = 20
-EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many.
+EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
 
 
 class Action(NamedTuple):

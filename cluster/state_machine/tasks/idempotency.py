@@ -48,7 +48,7 @@ class Keys:
         return self._by_slot.get(slot)
 
     def add(self, remembered: Remembered) -> None:
-        """Add a key that is no older than the others."""
+        """Add a key. It must be at least as recent as all stored keys."""
         self._by_slot[remembered.slot] = remembered
         self.in_order.append(remembered)
 

@@ -3,7 +3,7 @@
 A lease ends with its worker's session, which heartbeats renew.
 
 Tokens come from one increasing counter. A token becomes invalid when its lease ends: the task was
-released or timed out, a heartbeat did not name the lease, or the worker left. The token of a lost
+released or timed out, a heartbeat did not list the lease, or the worker left. The token of a lost
 worker stays valid until the task is leased again, because the worker may only have been slow and
 have finished the task.
 """
@@ -33,14 +33,14 @@ from quorate.cluster.state_machine.queries import Progress
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import durations, transitions
 
-# The first version of the rules in which a run gets the progress of the previous one.
+# The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2
 
 _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 
 
 def grant(state: State, task: Task, worker: Worker) -> None:
-    """Lease a pending task to a worker. Without a free slot, the task is leased ahead."""
+    """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch."""
     if task.kind.has_gates or task.kind.home.has_turns:
         usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
@@ -69,8 +69,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
 def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     """Set the time at which a running task times out."""
     run = task.run
-    assert run is not None, "a running task has a run"
-    assert run.leased_at_ms is not None, "a running task has the time of its lease"
+    assert run is not None, "a running task must have a Run record"
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
     run.timeout = due_key(run.leased_at_ms + timeout_ms, task.number)
     state.timeouts.add(task)
 
@@ -82,9 +82,9 @@ def take_back(state: State, task: Task) -> Worker:
     holds (`is_standing`), the slot is free again.
     """
     run = task.run
-    assert run is not None, "a running task has a run"
-    assert run.worker_id is not None, "a running task has a worker"
-    assert run.lease_token is not None, "a running task has a token"
+    assert run is not None, "a running task must have a Run record"
+    assert run.worker_id is not None, "a running task must have a worker"
+    assert run.lease_token is not None, "a running task must have a token"
     worker = task.kind.space.workers[run.worker_id]
     del worker.leases[run.lease_token]
     if task.kind.has_gates:
@@ -103,8 +103,8 @@ def take_back(state: State, task: Task) -> Worker:
 def seat(state: State, worker: Worker) -> None:
     """Update the free slots of a worker whose leases or blocked slots have changed.
 
-    If the offer does not hold for further tasks (`is_standing` is false), a slot that becomes free
-    gets no new task.
+    For a long-polling worker (`is_standing` is false), a freed slot stays empty until the worker's
+    next offer.
     """
     free_slots = free_slots_of(worker)
     if not worker.is_standing:
@@ -124,7 +124,7 @@ def renew(state: State, worker: Worker) -> None:
 
 
 def give_back(state: State, task: Task, *, why: str | None = None, turn: int | None = None) -> None:
-    """Return a running task to its old place in the queue, or to a new *turn*.
+    """Requeue a running task at its old position, or at the position *turn* if that is given.
 
     If cancellation was requested, the task is cancelled. *why* is the reason in the event, None if
     the worker released the task.
@@ -141,7 +141,7 @@ def give_back(state: State, task: Task, *, why: str | None = None, turn: int | N
 
 
 def free_slots_of(worker: Worker) -> int:
-    """How many more tasks the newest offer allows."""
+    """How many more tasks the worker can take, according to its latest `Offer`."""
     held = len(worker.leases)
     open_slots = worker.slots - worker.blocked_slots
     if worker.is_standing:
@@ -173,7 +173,7 @@ def lease_of(task: Task, token: int) -> Lease:
     kind = task.kind
     extras = task.extras or NO_EXTRAS
     run = task.run
-    assert run is not None, "a leased task has a run"
+    assert run is not None, "a leased task must have a Run record"
     values = (
         task.id,
         token,
@@ -192,13 +192,13 @@ def lease_of(task: Task, token: int) -> Lease:
 
 
 def progress_of(state: State, worker: Worker, *, above: int) -> tuple[Progress, ...]:
-    """The additional data of the leases that `held_by` returns, for those that have any."""
+    """The `Progress` records for the leases that `held_by` returns. Empty records are omitted."""
     tasks = state.spaces[worker.namespace].tasks
     found = []
     for token, task_id in newer(worker, above):
         task = tasks[task_id]
         run = task.run
-        assert run is not None, "a leased task has a run"
+        assert run is not None, "a leased task must have a Run record"
         argument, failed_starts = task.kind.argument, len(run.unstarted_by)
         moment_ms = None if task.kind.schedule is None else task.run_at_ms
         waited_ms = _waited_ms(task, run)
@@ -214,7 +214,7 @@ def _waited_ms(task: Task, run: Run) -> int | None:
     """How long a task was pending before its lease; None if it has no trace context."""
     if (task.extras or NO_EXTRAS).traceparent is None:
         return None
-    assert run.leased_at_ms is not None, "a leased task has the time of its lease"
+    assert run.leased_at_ms is not None, "a leased task must have a lease start time"
     since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
     return max(0, run.leased_at_ms - since_ms)
 

@@ -14,7 +14,7 @@ from enum import StrEnum
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 OPEN_MAX = 100  # The limit for unfinished operations; further ones are refused.
-REMEMBERED_MS = 3_600_000  # Cluster time for which a finished operation can be queried.
+REMEMBERED_MS = 3_600_000  # How long a finished operation can still be queried, in cluster time.
 REMEMBERED_MAX = 1_000
 
 OperationKey = tuple[str, str]  # Namespace and id.
@@ -40,10 +40,12 @@ class Operation:
     kind: OperationKind
     queue: str | None  # Only tasks of this queue; None means all queues.
     type: str | None  # Only tasks of this type; None means all types.
-    cursor: int  # The last examined task: its turn (retry_dead) or its number.
-    end: int  # The highest turn at the start: tasks that ended later are not included.
-    total: int  # How many tasks matched at the start; raised if more are processed.
-    done: int = 0  # How many tasks it has changed.
+    # The position of the last examined task: its `turn` for `retry_dead`, otherwise its `number`.
+    cursor: int
+    # The highest `Task.turn` when the operation started. Tasks that ended later are excluded.
+    end: int
+    total: int  # How many tasks matched at the start. It increases if `done` exceeds it.
+    done: int = 0  # How many tasks the operation has changed.
     finished_ms: int | None = None  # Cluster time.
     # The filter's times are calendar dates. The kinds `purge` and `retry_dead` have no filter.
     filter: TaskFilter | None = None
@@ -51,7 +53,7 @@ class Operation:
 
     @property
     def key(self) -> OperationKey:
-        """The key under which it is stored."""
+        """The key under which the operation is stored."""
         return self.namespace, self.id
 
 
@@ -101,5 +103,5 @@ class Operations:
     def forget_ms(self) -> int:
         """The cluster time at which the oldest finished operation is forgotten. One must exist."""
         oldest = next(iter(self.finished.values()))
-        assert oldest.finished_ms is not None, "a finished operation has an end time"
+        assert oldest.finished_ms is not None, "a finished operation must have an end time"
         return oldest.finished_ms + REMEMBERED_MS

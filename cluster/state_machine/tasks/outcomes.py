@@ -1,4 +1,7 @@
-"""How a run ends or reports progress: the commands with a lease token, and retries."""
+"""Applies the commands with which workers report results, failures and progress.
+
+Handles retries.
+"""
 
 from __future__ import annotations
 
@@ -37,11 +40,11 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
-BATCHES_FROM: Final = 3  # The first version of the rules that has `CompleteBatch`.
-# The first version of the rules in which an unstarted run is not an attempt.
+BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
+# The first state machine version in which a failed start does not count as an attempt.
 UNSTARTED_RETRIED_FROM: Final = 3
-# The limit for failed starts in a row. With the delays between them they take ten minutes, which is
-# longer than a rolling deployment.
+# The maximum number of consecutive failed starts. With backoff, that many tries take ten minutes,
+# which is longer than a rolling deployment.
 UNSTARTED_MAX: Final = 16
 UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thousandths=0)
 
@@ -79,7 +82,7 @@ def fail_attempt(
 
 
 def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | None) -> None:
-    """Retry a run that never started because the task does not fit the worker's program.
+    """Retry a task that could not start because it is incompatible with the worker's code.
 
     Other workers, which may run another version, are preferred (`scheduler.py`). The run does not
     count as an attempt, but after `UNSTARTED_MAX` such runs in a row the task is a dead letter.
@@ -121,7 +124,7 @@ def _retry_after(
 
 
 def lose_delivery(state: State, task: Task) -> None:
-    """End the lease of a lost worker: return the task to its old place, or make it a dead letter.
+    """End a lost worker's lease. Requeue the task at its old position, or make it a dead letter.
 
     This does not count as an attempt. But the number of lost workers is limited, because the task
     itself may crash its workers. The token stays valid until the task is leased again.
@@ -140,7 +143,10 @@ def lose_delivery(state: State, task: Task) -> None:
 
 
 def return_from_lost(state: State, task: Task) -> None:
-    """Return a lost worker's task to its old place. Its token is valid until the next lease."""
+    """Requeue a lost worker's task at its old position.
+
+    The lease token stays valid until the task is leased again.
+    """
     run = transitions.run_of(state, task)
     leases.give_back(state, task, why="worker lost")
     if task.status is TaskStatus.PENDING:
@@ -222,7 +228,7 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
 
 
 def release(state: State, command: Release) -> Accepted | Refused:
-    """Return the task to its old place; if cancellation was requested, cancel it."""
+    """Requeue the task at its old position, or cancel it if cancellation was requested."""
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -280,7 +286,7 @@ def _open_run(task: Task, token: int) -> Run | None:
 
 
 def _was_accepted(task: Task, token: int) -> bool:
-    """Whether an outcome under *token* was accepted before: then this is a repeated request."""
+    """Whether an outcome was already accepted for *token*, which makes this request a duplicate."""
     return task.run is not None and task.run.accepted_token == token
 
 
@@ -304,5 +310,5 @@ def _end_run(state: State, task: Task, run: Run) -> str | None:
 def _hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that sent the progress."""
     if state.machine_version >= workers.WHOLE_LEASES_FROM:
-        assert run.worker_id is not None, "a running task has a worker"
+        assert run.worker_id is not None, "a running task must have a worker"
         leases.renew(state, task.kind.space.workers[run.worker_id])

@@ -43,7 +43,7 @@ _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time
 
 
 def submit(state: State, command: Submit) -> Submitted | Refused:
-    """Add the new tasks; known ones are unchanged.
+    """Add the new tasks. Tasks that already exist are left unchanged.
 
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when a known id or key has another body;
     IDEMPOTENCY_FULL when too many keys are remembered; QUEUE_FULL when a queue would get longer
@@ -264,7 +264,7 @@ def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
 
 
 def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
-    """Create a task, with its number, turn and timer, and add it to the table of tasks."""
+    """Create a task, with its number, sort key and timer, and add it to the table of tasks."""
     now = state.now
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:

@@ -5,9 +5,9 @@ Each suspect runs alone until a worker has finished or returned it.
 Any task of a lost worker may have caused the loss. So a task is blamed for the loss only if the
 worker had no other task. Each task is next leased to a worker that runs nothing else at the same
 time. If all workers are busy, one is *reserved*: it gets no more tasks until its current ones have
-ended and it can run the suspect. Of the workers that serve a suspect, at most half may run suspects
-at a time, but always at least one. The other workers continue with ordinary tasks, and each worker
-also takes ordinary tasks between two suspects.
+ended and it can run the suspect. Of the workers that are able to run a suspect, at most half may
+run suspects at a time, but always at least one. The other workers continue with ordinary tasks, and
+each worker also takes ordinary tasks between two suspects.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
-SUSPECTS_FROM = 3  # The first version of the rules in which a lost worker's tasks become suspects.
-# The limit for workers that run suspects at a time, because each log entry examines all of them.
+SUSPECTS_FROM = 3  # The first state machine version in which a lost worker's tasks become suspects.
+# At most this many workers may run suspects at once, because every log entry checks each of them.
 PLACES_MAX = 100
 
 
@@ -39,13 +39,14 @@ def charge(state: State, worker: Worker) -> None:
         return
     (task_id,) = worker.leases.values()
     run = transitions.run_of(state, state.spaces[worker.namespace].tasks[task_id])
-    # Under older rules, `killed` also counted losses while the worker ran other tasks.
+    # Before state machine version 3, `killed` also counted lost workers that were running other
+    # tasks too.
     run.killed = run.killed + 1 if run.is_suspect else 1
     run.is_suspect = True
 
 
 def lose_delivery(state: State, task: Task, run: Run) -> None:
-    """End the lease of a lost worker: the task runs alone next, or becomes a dead letter.
+    """End a lost worker's lease. The task is retried in isolation or becomes a dead letter.
 
     The token stays valid until the task is leased again.
     """
@@ -54,7 +55,8 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         run.killed = 0
     if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
         token = run.lease_token
-        # A blamed task waits behind the others, which are less likely to crash a worker.
+        # A task that was blamed for a crash is queued behind the other suspects, which are less
+        # likely to crash a worker.
         turn = transitions.next_turn(state, task.kind.priority) if run.killed else None
         leases.give_back(state, task, why="worker lost", turn=turn)
         if task.status is PENDING:
@@ -68,12 +70,12 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
 
 
 def acquit(state: State, task: Task, run: Run) -> None:
-    """Clear a running task of suspicion after its worker returned it."""
+    """Stop treating a running task as a crash suspect, because its worker has returned it."""
     run.killed = 0
     if run.is_suspect:
         run.is_suspect = False
         transitions.set_error(state, run, None)
-        assert run.worker_id is not None, "a running task has a worker"
+        assert run.worker_id is not None, "a running task must have a worker"
         state.groups.release(task.kind.space.workers[run.worker_id])
 
 
@@ -85,7 +87,8 @@ def isolate(state: State) -> None:
     turns = [(_first_turn(sub_queue), at) for at, sub_queue in enumerate(sub_queues)]
     heapify(turns)
     stuck: list[list[WorkerGroup]] = []  # Groups without a free worker, which are not tried again.
-    limited: list[list[WorkerGroup]] = []  # Groups for suspects that wait for a limit.
+    # The worker groups of suspects that a concurrency or rate limit is blocking.
+    limited: list[list[WorkerGroup]] = []
     while turns:
         _, at = heappop(turns)
         groups = groups_of(sub_queues[at])
@@ -101,7 +104,7 @@ def isolate(state: State) -> None:
 
 
 def is_admitted(state: State, sub_queue: SubQueue) -> bool:
-    """Whether the limits let the first suspect start.
+    """Whether the concurrency and rate limits allow the sub-queue's first task to start.
 
     If not, a worker that is reserved for the suspect stays reserved. So the suspect can start as
     soon as the limits let it.
@@ -120,7 +123,7 @@ def groups_of(sub_queue: SubQueue) -> list[WorkerGroup]:
 
 
 def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
-    """The worker without leases that takes the next suspect.
+    """Choose an idle worker to run the next suspect task.
 
     None if no worker is free, or if the allowed number of workers already run suspects.
 
@@ -145,7 +148,7 @@ def _serve(state: State, sub_queue: SubQueue, groups: list[WorkerGroup]) -> bool
         _reserve_one(state, groups)
         return False
     task = sub_queue.tasks.first
-    assert task is not None, "a sub-queue has a task"
+    assert task is not None, "a sub-queue must have a task"
     state.groups.reserve(worker)
     leases.grant(state, task, worker)
     return True
@@ -154,8 +157,8 @@ def _serve(state: State, sub_queue: SubQueue, groups: list[WorkerGroup]) -> bool
 def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
     """Reserve the worker with the fewest leases.
 
-    Does nothing if as many workers as allowed run suspects, or while another reserved worker is
-    still finishing its tasks.
+    Does nothing if the maximum number of workers already run suspects, or while another reserved
+    worker is still finishing its tasks.
     """
     if not _is_place_left(state, groups):
         return
@@ -173,7 +176,7 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
 
 
 def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
-    """End the reservations that no suspect needs.
+    """Release the reserved workers that no suspect task needs any more.
 
     *awaiting* contains the worker groups that suspects are still waiting for.
     """
@@ -201,7 +204,7 @@ def _reserved(state: State, groups: list[WorkerGroup]) -> list[Worker]:
 
 
 def _is_blocked(worker: Worker) -> bool:
-    """Whether all slots of a worker are blocked. It may take long until such a worker is free."""
+    """Whether all slots of a worker are blocked. Such a worker may stay busy for a long time."""
     return worker.blocked_slots == worker.slots
 
 
@@ -223,7 +226,7 @@ def _why_it_waits(killed: int) -> str:
 
 def _first_turn(sub_queue: SubQueue) -> int:
     first = sub_queue.tasks.first
-    assert first is not None, "a sub-queue has a task"
+    assert first is not None, "a sub-queue must have a task"
     return first.turn
 
 

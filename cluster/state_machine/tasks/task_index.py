@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.tasks.error_patterns import PATTERN_WORK, has
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.text_search import has_text, work_of
 
-PAGE_BITS: Final = 9  # A page holds 512 numbers.
+PAGE_BITS: Final = 9  # A page covers 512 consecutive task numbers.
 
 _number = attrgetter("number")
 
@@ -29,7 +29,7 @@ K = TypeVar("K")
 class Look(NamedTuple):
     """One step of a search."""
 
-    cursor: int  # The number to continue from.
+    cursor: int  # The task number from which the search continues.
     examined: int  # The cost of the step. Examining one task without a text search costs 1.
     task: Task | None  # A task that matches.
 
@@ -168,7 +168,7 @@ class Listing:
 
 
 def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
-    """Yield a step for each task. Only the fields `text` and `error` are still to be compared."""
+    """Check each task against the remaining filters, `text` and `error`, and yield one `Look`."""
     text, error = wanted.text, wanted.error
     for task in tasks:
         work = 0

@@ -30,7 +30,7 @@ _ESCAPES = (
 
 
 class _Needle(NamedTuple):
-    """A text in the forms in which payloads may contain it."""
+    """The search text, in each encoding in which it can appear in a payload."""
 
     plain: bytes
     in_json: bytes
@@ -74,12 +74,13 @@ def _is_in(needle: _Needle, payload: bytes, content_type: str) -> bool:
         return needle.plain in payload
     if needle.plain not in payload and not needle.may_be_number:
         return False
-    # The bytes that match may also be a header or a part of a number, so search the unpacked
-    # values.
+    # The matching bytes could be part of a msgpack header or number. Unpack the payload and search
+    # its values to be sure.
     try:
         value = msgpack.unpackb(payload, strict_map_key=False)
         in_json = json.dumps(value, ensure_ascii=False, default=_nothing).encode()
-    except (ValueError, TypeError):  # The gateway writes no such data, so search its bytes.
+    except (ValueError, TypeError):
+        # The gateway never writes a payload that fails here. Fall back to searching the raw bytes.
         return needle.plain in payload
     return _is_in_json(needle, in_json)
 

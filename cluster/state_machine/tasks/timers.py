@@ -29,10 +29,11 @@ _Rule = Callable[[State], bool]  # Takes one due action; False if there is none.
 
 
 def run_timers(state: State) -> int:
-    """Take the due actions, as many as the entry allows, and return their number."""
+    """Run as many due actions as the log entry's work budget allows. Return how many ran."""
     before = state.units_left
     _apply(state, _RULES_BEFORE, before)
-    # Operations get half of the remaining units now. After the other rules, they get what is left.
+    # Bulk operations get half of the remaining work budget now. They also get whatever is left
+    # after `_RULES_AFTER` has run.
     if state.operations.open:
         _apply(state, (bulk_operations.advance,), (state.units_left + 1) // 2)
     _apply(state, _RULES_AFTER, state.units_left)
@@ -112,7 +113,7 @@ def _next_timer(state: State) -> tuple[Task | None, int | None]:
 
 
 def _open_gate(state: State) -> bool:
-    """Open the gate whose rate lets the next task start."""
+    """Reopen the next rate-limited gate whose timer is due, so that its tasks can start."""
     gate = state.flow.timers.first
     if gate is None or gate.timer is None or gate.timer[0] > state.flow.now_ms:
         return False
@@ -137,7 +138,7 @@ def _time_out(state: State) -> bool:
     if state.machine_version >= workers.FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
     outcomes.fail_attempt(state, task, "timeout", may_retry=True, worker_id=worker.id)
-    # The worker may have crashed, so a timeout does not clear the task of suspicion.
+    # A suspect that times out stays a suspect, because it may have crashed the worker.
     run.is_suspect = is_suspect
     return True
 
@@ -157,7 +158,8 @@ def _lose(state: State) -> bool:
         return True
 
     tasks = state.spaces[worker.namespace].tasks
-    if len(worker.leases) > worker.slots:  # Tasks that were leased ahead do not become suspects.
+    # Prefetched tasks are not suspected of having crashed the worker.
+    if len(worker.leases) > worker.slots:
         outcomes.return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
     elif worker.leases:
         outcomes.lose_delivery(state, tasks[next(iter(worker.leases.values()))])
@@ -198,7 +200,7 @@ def _forget_key(state: State) -> bool:
 
 
 def _forget_submission(state: State) -> bool:
-    """Accept equal tasks again, because the period of a unique task has ended."""
+    """Remove a submission whose uniqueness period has ended, so that duplicates are accepted."""
     if not state.unique_tasks.recent or not state.unique_tasks.forget_due(state.now.wall_ms):
         return False
     state.bytes_used -= sizes.KEY_BYTES

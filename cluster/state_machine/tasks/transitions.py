@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.state import State
 
 
 def run_of(state: State, task: Task) -> Run:
-    """The data about *task*'s runs, created if there is none."""
+    """Return the `Run` record of *task*, creating it if necessary."""
     run = task.run
     if run is None:
         run = task.run = Run()
@@ -45,7 +45,7 @@ def move(state: State, task: Task, status: TaskStatus, turn: int | None = None) 
     *turn* is the task's new sort key; None keeps the old one. `task.run` must not be None.
     """
     run = task.run
-    assert run is not None, "a task that changes its status has a run"
+    assert run is not None, "a task that changes its status must have a Run record"
     before = task.status
     kind = task.kind
     if before is not PROCESSING:
@@ -115,7 +115,7 @@ def _leave(state: State, task: Task) -> None:
 
 
 def set_timer(state: State, task: Task) -> None:
-    """Replace the timer of *task* by the one for its status."""
+    """Set the timer of *task* to match its current status."""
     timer = None if task.status is PROCESSING else timer_of(task)
     if timer == task.timer:
         return
@@ -151,8 +151,8 @@ def timer_of(task: Task) -> int | None:
         due_ms = _due_while_retrying(task)
     else:
         run = task.run
-        assert run is not None, "an ended task has a run"
-        assert run.finished_at_ms is not None, "an ended task has an end time"
+        assert run is not None, "an ended task must have a Run record"
+        assert run.finished_at_ms is not None, "an ended task must have an end time"
         due_ms = run.finished_at_ms + task.kind.policy.retention_ms
     return None if due_ms is None else due_key(due_ms, task.number)
 
@@ -160,8 +160,8 @@ def timer_of(task: Task) -> int | None:
 def _due_while_retrying(task: Task) -> int:
     """When the next attempt is due, or the expiry if it comes first."""
     run = task.run
-    assert run is not None, "a retrying task has a run"
-    assert run.retry_at_ms is not None, "a retrying task has a retry time"
+    assert run is not None, "a retrying task must have a Run record"
+    assert run.retry_at_ms is not None, "a retrying task must have a retry time"
     if task.expires_at_ms is None:
         return run.retry_at_ms
     return min(run.retry_at_ms, task.expires_at_ms)
@@ -173,9 +173,9 @@ def is_expired(state: State, task: Task) -> bool:
 
 
 def next_turn(state: State, priority: int = 0) -> int:
-    """A turn that comes after all earlier turns of the same priority."""
+    """A new sort key that puts a task behind all earlier tasks of the same priority."""
     place = state.newest_place + PLACE_STEP
-    # Places increase at least as fast as cluster time.
+    # `place` also encodes the arrival time, so it must not fall behind cluster time.
     earliest = state.now.cluster_ms * PLACES_PER_MS
     if place < earliest:
         place = earliest
