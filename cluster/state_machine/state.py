@@ -309,8 +309,7 @@ class State:
                 error,
                 None,
                 task.kind.schedule,
-                # The scheduler leases, not the user.
-                None if kind == "leased" else self.actor,
+                None if kind == "leased" else self.actor,  # A lease is never a user's action.
             ),
         )
         events.append(event)
