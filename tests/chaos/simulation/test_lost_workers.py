@@ -88,7 +88,7 @@ def test_a_suspect_beside_another_task_is_seen(told: Told) -> None:
     told.lose("a", "b")
     told.tell("leased", "c")
 
-    assert told.tell("leased", "a") == ["a suspect runs alone"]
+    assert told.tell("leased", "a") == ["a suspected task runs alone"]
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_a_suspect_is_one_until_its_worker_ends_a_run(
     told.tell(kind, "a", error)
     told.tell("leased", "c")
 
-    assert told.tell("leased", "a") == ([] if is_cleared else ["a suspect runs alone"])
+    assert told.tell("leased", "a") == ([] if is_cleared else ["a suspected task runs alone"])
 
 
 def test_a_neighbour_that_is_charged_is_seen(told: Told) -> None:

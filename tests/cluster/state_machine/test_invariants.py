@@ -185,7 +185,7 @@ FAULTS = {
     "waits is in the sub-queue of another type": lambda s: setattr(
         task(s, "waits"), "kind", task(s, "unserved").kind
     ),
-    "waits in another place than its kind names": lambda s: setattr(
+    "sub-queue or lane that kind.head points to": lambda s: setattr(
         sub_queue(s).tasks.first.kind, "head", None
     ),
     "is failed, but in a sub-queue": lambda s: setattr(
@@ -217,7 +217,7 @@ FAULTS = {
     ),
     "waits has timer 7 instead of": lambda s: setattr(task(s, "waits"), "timer", 7),
     "the timers do not match the tasks": lambda s: s.timers.remove(s.timers.first),
-    "the dates do not match the tasks": lambda s: s.dated.add(task(s, "waits")),
+    "state.dated do not match the tasks": lambda s: s.dated.add(task(s, "waits")),
     "the timeouts do not match the running tasks": lambda s: s.timeouts.remove(s.timeouts.first),
     "the sessions do not match the workers": lambda s: s.sessions.clear(),
     "not sorted by deadline": lambda s: s.sessions.update({99: replace(worker(s), deadline_ms=0)}),

@@ -66,7 +66,7 @@ FAULTS = {
         {TaskStatus.PENDING: 7}
     ),
     "queue default: 9 tasks counted, expected 4": lambda s: setattr(queue(s), "size", 9),
-    "its levels do not match its pending tasks": lambda s: (
+    "its per-priority lists do not match its pending tasks": lambda s: (
         queue(s).level(4).remove(task(s, "first"))
     ),
     "the level of priority 4 has wrong tasks or order": lambda s: setattr(
@@ -81,7 +81,7 @@ FAULTS = {
     "the dead letters do not match the failed tasks in order": lambda s: dead(s).add(
         task(s, "runs")
     ),
-    "2 dead letters counted of default, t; expected 1": lambda s: dead(s)._counts.update(
+    "2 dead letters counted for default, t; expected 1": lambda s: dead(s)._counts.update(
         {("default", "t"): 2}
     ),
     "default: 2 dead letters counted, expected 1": lambda s: dead(s)._counts.update(

@@ -98,10 +98,10 @@ FAULTS = {
     "the timers of gates do not match": change(gate, "timer", (1, ("x", "", "", ""))),
     "a waiter counts 7 closed gates": change(limited, "closed_gates", 7),
     "counts 7 blocked waiters": change(gate, "blocked_waiters", 7),
-    "is closed for a task that it admits": change(gate, "concurrency", 9),
+    "has the wrong open/closed state": change(gate, "concurrency", 9),
     "has a waiter that does not need it": change(limited, "gates", ()),
-    "its tenants take no turns": change(queue, "tenants", None),
-    "acme waits, but takes no turns": change(
+    "queue.tenants is None": change(queue, "tenants", None),
+    "tenant acme is not registered": change(
         lambda state: limited(state).lanes["acme"], "share", None
     ),
     "its tenants do not match": lambda state: queue(state).tenants.by_name.popitem(),

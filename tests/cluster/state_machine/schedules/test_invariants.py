@@ -68,4 +68,4 @@ def test_a_task_without_a_moment_is_noticed():
 
     planner.machine.state.task("default", "a").run_at_ms = None
 
-    assert any("has no moment" in sentence for sentence in check(planner.machine))
+    assert any("has no run_at_ms" in sentence for sentence in check(planner.machine))
