@@ -56,9 +56,11 @@ CLUSTER = (
     *("raft.log", "raft.progress", "transport.wire"),
     *("replication.admission", "replication.leader", "replication.proposals"),
 )
+WORKER = ("ahead", "held_leases", "lease_board")
 MODULES = (
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),
     *(f"quorate.cluster.{name}" for name in CLUSTER),
+    *(f"quorate.node.worker.{name}" for name in WORKER),
 )
 IMPORTS = f"""
 import importlib

@@ -24,7 +24,7 @@ import msgspec
 
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.state_machine import commands, queue_commands
-from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Submit
+from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Submit, SubmitEach
 from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
@@ -87,6 +87,7 @@ OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
     (35, commands.Signed),
     (36, commands.NoteChange),
     (37, commands.CompleteBatch),
+    (38, commands.SubmitEach),
 )
 
 
@@ -245,6 +246,10 @@ def _submit(tasks: tuple[Any, ...]) -> Submit:
     return Submit(tuple([_new_task(task) for task in tasks]))
 
 
+def _submit_each(tasks: tuple[Any, ...]) -> SubmitEach:
+    return SubmitEach(tuple([_new_task(task) for task in tasks]))
+
+
 def _set_type_options(
     types: tuple[str, ...], rows: tuple[Any, ...], namespace: str
 ) -> SetTypeOptions:
@@ -313,7 +318,7 @@ def _packed_kind(kind: Kind) -> bytes:
     return _pack(values_of_kind(kind))
 
 
-def _submit_values(command: Submit) -> tuple[Any, ...]:
+def _submit_values(command: Submit | SubmitEach) -> tuple[Any, ...]:
     """The fields of a submission. Each task's `Kind` is packed separately."""
     tasks: list[tuple[Any, ...]] = []
     packed_kind, last_kind = b"", None
@@ -368,6 +373,7 @@ _TASK_FIELDS: Final = len(NewTask._fields)
 _FILTER_FIELDS = TaskFilter._fields.index("error")
 _PACKERS = {command_type: (code, _values(command_type)) for code, command_type in OPS}
 _PACKERS[Submit] = (1, _submit_values)
+_PACKERS[SubmitEach] = (38, _submit_values)
 _PACKERS[ActOnTasks] = (25, _act_on_tasks_values)
 _PACKERS[commands.Signed] = (35, _signed_values)
 _PACKERS[PutSchedule] = (26, _put_schedule_values)
@@ -380,4 +386,5 @@ _BUILDERS: dict[int, Callable[..., Command[Any]]] = dict(OPS) | {
     32: _set_queue,
     33: _set_limit,
     35: _signed,
+    38: _submit_each,
 }

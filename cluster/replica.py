@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
 from typing import TypeVar
 
 from quorate.cluster.participant import Participant
 from quorate.cluster.replication.admission import Traffic
-from quorate.cluster.replication.event_stream import From, Watch
+from quorate.cluster.replication.event_stream import From, Subscriber, Watch
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.status import ClusterStatus, Usage, usage
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
@@ -180,6 +180,10 @@ class Replica(Participant):
             EventsLost: events after this position are no longer kept.
         """
         return self._watches.open(after)
+
+    def subscribed(self, subscriber: Subscriber) -> AbstractContextManager[None]:
+        """Call *subscriber* with the events of each applied entry, until the context ends."""
+        return self._watches.subscribed(subscriber)
 
     def entries(
         self,

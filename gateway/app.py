@@ -31,7 +31,8 @@ from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import BackupAge, Peer, Service
 from quorate.gateway.server.streams import EVENT_STREAM
-from quorate.gateway.websocket import STOPPING, connect
+from quorate.gateway.websocket import connect
+from quorate.gateway.websocket_calls import STOPPING
 
 _log = logging.getLogger(__name__)
 

@@ -52,6 +52,7 @@ TIDY_SECONDS = 0.1  # The usual interval between two collections.
 BUSY_TIDY_SECONDS = 0.025  # The interval while there are many new objects.
 YOUNG_MANY = 10_000  # From this number of new objects on, the shorter interval applies.
 YOUNG_MIN = 1_000  # With fewer new objects, the collection is skipped.
+LOOKS_MAX = 10  # With fewer than `YOUNG_MANY` new objects, a collection waits this many intervals.
 OLD_MAX = 10_000  # If more objects than this survive, they are frozen, which takes about 20 ms.
 
 
@@ -60,7 +61,7 @@ class Tidier:
 
     def __init__(self) -> None:
         self.seconds = TIDY_SECONDS
-        self._old = 0
+        self._old = self._looks = 0
         gc.disable()
         gc.collect()
         gc.freeze()
@@ -71,9 +72,14 @@ class Tidier:
         self.seconds = TIDY_SECONDS if young < YOUNG_MANY else BUSY_TIDY_SECONDS
         if young < YOUNG_MIN:
             return
-        self._old += young - gc.collect(0)
+        self._looks += 1
+        if young < YOUNG_MANY and self._looks < LOOKS_MAX:
+            return  # Wait for more objects, so that a busy node visits each object only once.
+        self._looks = 0
+        # Before objects are frozen, a full collection frees the cycles among the older ones too.
+        is_full = self._old + young > OLD_MAX
+        self._old += young - gc.collect(2 if is_full else 0)
         if self._old > OLD_MAX:
-            gc.collect()  # Frees reference cycles that earlier collections found still in use.
             gc.freeze()
             self._old = 0
 

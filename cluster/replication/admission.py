@@ -15,7 +15,7 @@ from types import MappingProxyType
 from typing import Any
 
 from quorate.cluster.errors import Overloaded
-from quorate.cluster.state_machine.commands import Command, Submit
+from quorate.cluster.state_machine.commands import Command, Submit, SubmitEach
 
 
 class Traffic(StrEnum):
@@ -36,7 +36,7 @@ _QUARTERS: Mapping[Traffic, int] = MappingProxyType(
 
 def traffic_of(command: Command[Any]) -> Traffic:
     """The traffic class of a command."""
-    return Traffic.SUBMISSION if isinstance(command, Submit) else Traffic.UPKEEP
+    return Traffic.SUBMISSION if isinstance(command, (Submit, SubmitEach)) else Traffic.UPKEEP
 
 
 class Backlog:

@@ -6,7 +6,13 @@ from dataclasses import fields
 from typing import Any
 
 from quorate.cluster.codec import LogEntry
-from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Signed, Submit
+from quorate.cluster.state_machine.commands import (
+    Command,
+    SetTypeOptions,
+    Signed,
+    Submit,
+    SubmitEach,
+)
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, Policy
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.schedules.commands import PlanSchedules, PutSchedule
@@ -35,7 +41,7 @@ def _own(command: Command[Any]) -> Command[Any]:
 def _described(command: Command[Any]) -> dict[str, Any]:
     if isinstance(command, Signed):
         return {**_described(command.command), "by": command.by}
-    if isinstance(command, Submit):
+    if isinstance(command, (Submit, SubmitEach)):
         return {"tasks": [_cut(_flat(task)) for task in command.tasks]}
     if isinstance(command, SetTypeOptions):
         options = [_cut(each._asdict()) for each in command.options]

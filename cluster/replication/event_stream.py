@@ -7,21 +7,18 @@ some events, the same ones on every node. A reader that needs older events gets 
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from enum import Enum
-from itertools import dropwhile, islice, takewhile
-from typing import NamedTuple, Self
+from itertools import dropwhile
+from typing import NamedTuple, Protocol, Self
 
 from quorate.cluster.errors import EventsLost
+from quorate.cluster.replication.recent_events import History
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Events, EventsAfter, EventsGone, Span
-
-# How many events a node keeps in memory, about 30 MB. In a busy cluster, these are the events of
-# several seconds. So if a node fails, its readers have enough time to reconnect to another node.
-KEPT_EVENTS_MAX = 100_000
 
 
 class From(Enum):
@@ -31,65 +28,21 @@ class From(Enum):
     OLDEST = "oldest"  # Start at the oldest event that the state machine still stores.
 
 
-class History:
-    """The newest events that this node applied, in numbered groups: usually one per log entry."""
+class Subscriber(Protocol):
+    """Receives events while the node applies the log. Its methods must not block or raise."""
 
-    def __init__(self, newest: Position) -> None:
-        self._entries: deque[tuple[Event, ...]] = deque()
-        self._events = 0
-        self._dropped = newest  # The position of the newest event that is no longer kept.
-        self.first = 0  # The sequence number of the oldest stored group of events.
+    def dispatch(self, *events: Event) -> None:
+        """Handle the next events."""
 
-    @property
-    def end(self) -> int:
-        """The number that the next group will get."""
-        return self.first + len(self._entries)
-
-    @property
-    def newest(self) -> Position:
-        """The position of the newest event, even if it is no longer kept."""
-        return _end_of(self._entries[-1]) if self._entries else self._dropped
-
-    def __getitem__(self, number: int) -> tuple[Event, ...]:
-        return self._entries[number - self.first]
-
-    def groups(self, number: int, last: int) -> list[tuple[Event, ...]]:
-        """Return the event groups from group *number* up to the log index *last*.
-
-        The final group may extend beyond *last*.
-        """
-        entries = islice(self._entries, number - self.first, None)
-        return list(takewhile(lambda events: events[0].index <= last, entries))
-
-    def add(self, events: tuple[Event, ...]) -> None:
-        """Add the events of one entry, and drop the oldest ones above the limit."""
-        self._entries.append(events)
-        self._events += len(events)
-        while self._events > KEPT_EVENTS_MAX:
-            gone = self._entries.popleft()
-            self.first += 1
-            self._events -= len(gone)
-            self._dropped = gone[-1].position
-
-    def restart(self, newest: Position) -> None:
-        """Drop all events and resume after *newest*. Used when this node has skipped events."""
-        self.first = self.end + 1  # Skip a group number, so that every reader detects the gap.
-        self._entries.clear()
-        self._events = 0
-        self._dropped = newest
-
-    def find(self, position: Position) -> int | None:
-        """The number of the first group with events after *position*; None if some are missing."""
-        if position < self._dropped:
-            return None
-        return self.first + bisect_right(self._entries, position, key=_end_of)
+    def missed(self) -> None:
+        """Called after a snapshot has replaced entries whose events are no longer known."""
 
 
 class Happened(NamedTuple):
     """Events of a range of log entries, in order. A group can contain events of several entries."""
 
     complete_from: int  # No event at or after this log index is missing.
-    groups: Sequence[tuple[Event, ...]]
+    groups: Sequence[Iterable[Event]]
 
 
 class Watch:
@@ -207,6 +160,16 @@ class Watches:
         self._machine = machine
         self._history = History(machine.answer(Span()).newest)
         self._open: dict[Watch, None] = {}
+        self._subscribers: list[Subscriber] = []
+
+    @contextmanager
+    def subscribed(self, subscriber: Subscriber) -> Iterator[None]:
+        """Pass all new events to *subscriber* until the context ends."""
+        self._subscribers.append(subscriber)
+        try:
+            yield
+        finally:
+            self._subscribers.remove(subscriber)
 
     def open(self, after: Position | From) -> Watch:
         """Open a reader for all events that follow the position *after*.
@@ -245,6 +208,8 @@ class Watches:
         if not events:
             return
         self._history.add(events)
+        for subscriber in self._subscribers:
+            subscriber.dispatch(*events)
         newest = events[-1][:2]  # The last event's position, as a plain tuple.
         for watch in self._open:
             # A reader that reconnected from another node may have seen these events already.
@@ -256,8 +221,10 @@ class Watches:
         page = self._machine.answer(EventsAfter(self._history.newest))
         if isinstance(page, EventsGone):
             self._history.restart(self._machine.answer(Span()).newest)
-        elif page.events:
-            self._history.add(page.events)
+            for subscriber in self._subscribers:
+                subscriber.missed()
+        else:
+            self.push(page.events)
         for watch in self._open:
             watch.wake()
 
@@ -265,10 +232,6 @@ class Watches:
         """Close all readers."""
         for watch in list(self._open):
             watch.close()
-
-
-def _end_of(events: tuple[Event, ...]) -> Position:
-    return events[-1].position
 
 
 def _format(position: Position) -> str:

@@ -90,6 +90,14 @@ class Submit(Command[Submitted | Refused]):
     tasks: tuple[NewTask, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class SubmitEach(Command[tuple[SubmittedTask | Refused, ...]]):
+    """Add the tasks of several independent submissions. Each is accepted or refused separately."""
+
+    op: ClassVar[str] = "submit"
+    tasks: tuple[NewTask, ...]
+
+
 class Registered(NamedTuple):
     """The worker has a session, which heartbeats extend."""
 

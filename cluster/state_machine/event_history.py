@@ -107,11 +107,10 @@ EMPTY: Packed = (0,)
 LEAVE_NO_ENTRY: Final = ("progress", "removed")
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
-_FIELDS: Final = 8
+FIELDS: Final = 8
 _KIND: Final = 3
 _WORKER: Final = 4
-ERRORS: Final = slice(_FIELDS, None, _FIELDS)  # The entries' errors; None where there is none.
-LENGTH_MAX: Final = len(EMPTY) + (ENTRIES_MAX - 1) * _FIELDS
+LENGTH_MAX: Final = len(EMPTY) + (ENTRIES_MAX - 1) * FIELDS
 _STATUS_AFTER: Mapping[str, TaskStatus] = MappingProxyType(
     {
         "ready": TaskStatus.PENDING,
@@ -145,7 +144,7 @@ def extended(timeline: Packed, entry: PackedEntry) -> Packed:
     """Return *timeline* with *entry* appended. A full timeline loses its oldest entry."""
     if len(timeline) < LENGTH_MAX:
         return timeline + entry
-    return (timeline[0] + 1, *timeline[1 + _FIELDS :], *entry)
+    return (timeline[0] + 1, *timeline[1 + FIELDS :], *entry)
 
 
 def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
@@ -154,18 +153,18 @@ def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
     Raises:
         ValueError: the length is wrong.
     """
-    if len(timeline) % _FIELDS != 1:
+    if len(timeline) % FIELDS != 1:
         raise ValueError(f"invalid timeline length {len(timeline)}")
     values = list(timeline)
-    for words in (slice(1 + _KIND, None, _FIELDS), slice(1 + _WORKER, None, _FIELDS)):
+    for words in (slice(1 + _KIND, None, FIELDS), slice(1 + _WORKER, None, FIELDS)):
         values[words] = map(one, values[words])
     return tuple(values)
 
 
 def entries(timeline: Packed) -> Iterator[Entry]:
     """The entries, oldest first."""
-    for at in range(1, len(timeline), _FIELDS):
-        index, term, time_ms, kind, *run = timeline[at : at + _FIELDS]
+    for at in range(1, len(timeline), FIELDS):
+        index, term, time_ms, kind, *run = timeline[at : at + FIELDS]
         yield Entry(index, term, time_ms, kind, _STATUS_AFTER[kind], *run)
 
 

@@ -233,6 +233,7 @@ def _note_change(state: State, command: NoteChange) -> Noted:
 _COMMANDS: Mapping[type[Command[Any]], Callable[[State, Any], Any]] = MappingProxyType(
     {
         commands.Submit: submissions.submit,
+        commands.SubmitEach: submissions.submit_each,
         commands.Register: workers.register,
         commands.Offer: workers.offer,
         commands.Heartbeat: workers.heartbeat,

@@ -248,6 +248,30 @@ class Task:
     timer: int | None = None  # Next start, retry, expiry or removal, in wall time: a `due_key`.
 
 
+def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, number: int) -> Task:
+    """Return a pending task with default values. Unlike `Task.__init__`, this can be compiled."""
+    task = Task.__new__(Task)
+    task.id, task.payload, task.kind = id_, payload, kind
+    task.status, task.created, task.number, task.turn = PENDING, created, number, 0
+    task.extras = task.run_at_ms = task.expires_at_ms = task.run = task.timer = None
+    task.is_dated = task.has_key = False
+    return task
+
+
+def blank_run() -> Run:
+    """Return the same as `Run()`. Unlike `Run.__init__`, this can be compiled."""
+    run = Run.__new__(Run)
+    run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
+    run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
+    run.progress = run.progress_content_type = run.result = run.result_content_type = None
+    run.error = run.code_version = None
+    run.attempts = run.deliveries = run.killed = 0
+    run.cancel_requested = run.is_suspect = False
+    run.timeline = (0,)
+    run.unstarted_by = run.exceptions = ()
+    return run
+
+
 def key_of(task: Task) -> str | None:
     """The key of *task*, if any."""
     return None if task.extras is None else task.extras.key

@@ -53,7 +53,7 @@ async def check_command(replica: Replica, caller: Caller, command: Command[Any])
         QuorateError: as `Replica.read`.
     """
     match command:
-        case commands.Submit(tasks=tasks):
+        case commands.Submit(tasks=tasks) | commands.SubmitEach(tasks=tasks):
             for kind in dict.fromkeys(new.kind for new in tasks):
                 caller.check_queue(_queue_of(replica, kind))
         case commands.Register(queues=queues):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, TypeVar, cast
 
 from quorate.cluster.state_machine import commands
-from quorate.cluster.state_machine.commands import Command, Signed, Submit
+from quorate.cluster.state_machine.commands import Command, Signed, Submit, SubmitEach
 from quorate.cluster.state_machine.machine import SIGNED_FROM
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.gateway.access.callers import Caller
@@ -25,15 +25,15 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     If *rules* is older than `SIGNED_FROM`, only submissions get the name, because old nodes cannot
     read a `Signed` command.
     """
-    if isinstance(command, Submit):
+    if isinstance(command, (Submit, SubmitEach)):
         return cast("Command[R]", _signed_tasks(command, caller.name))
     if rules < SIGNED_FROM or isinstance(command, _OF_WORKERS):
         return command
     return Signed(command, caller.name)
 
 
-def _signed_tasks(command: Submit, name: str) -> Command[Any]:
-    return Submit(
+def _signed_tasks(command: Submit | SubmitEach, name: str) -> Command[Any]:
+    return type(command)(
         tuple(
             [
                 new._replace(extras=(new.extras or NO_EXTRAS)._replace(submitted_by=name))

@@ -1,8 +1,8 @@
 """Notify callers that wait for a task or worker.
 
-One reader of the replica's events serves all callers. Each caller has a bell, which only tells the
-caller to read the state again. So ringing a bell without a reason costs only one read. If the
-reader has missed events, it therefore rings all bells.
+The replica passes its events to `Watching`, which serves all callers. Each caller waits on a
+`Bell`, and reads the state again when the bell rings. A needless ring therefore costs only one
+read. If this node has skipped events, all bells ring.
 """
 
 from __future__ import annotations
@@ -10,19 +10,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import groupby
+from operator import attrgetter
 from typing import Protocol
 
-from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event
 from quorate.cluster.state_machine.model import TaskStatus
 
 _log = logging.getLogger(__name__)
 
-BATCH_EVENTS = 1_000  # Maximum number of events dispatched at a time, to keep the loop responsive.
-
+_queue_and_kind = attrgetter("queue", "kind")
 _FLOWS = frozenset({"submitted", "completed"})
 _FINAL = frozenset(status.value for status in TaskStatus if status.is_final)
 
@@ -78,40 +78,43 @@ class Watching:
         self._counted_after = float("inf")  # Entries replayed after a start do not count.
 
     async def run(self, replica: Replica) -> None:
-        """Dispatch every event until cancelled. Restarts after missed events and errors."""
-        while True:
-            events = replica.watch()
-            self._ring_all()  # Listeners then check the state for missed events.
-            try:
-                while batch := await events.batch(BATCH_EVENTS):
-                    self.dispatch(*batch)
-            except QuorateError as error:
-                _log.warning("event reader restarted: %s", error)
-            except Exception as error:  # noqa: BLE001 - One listener's bug must not stop the others.
-                _log.error("event reader failed and was restarted", exc_info=error)
-            else:
-                return
-            finally:
-                events.close()
+        """Receive the events of *replica* until cancelled."""
+        with replica.subscribed(self):
+            self.missed()
+            await asyncio.Event().wait()
 
     def dispatch(self, *events: Event) -> None:
-        """Pass each event to the listeners of its task and of its worker."""
-        by_task, by_worker, counted_after = self._by_task, self._by_worker, self._counted_after
-        counts: dict[tuple[str | None, str], int] = {}  # A `dict` is faster than a `Counter`.
-        for event in events:
-            if event.index > counted_after:
-                key = event.queue, event.kind
-                counts[key] = counts.get(key, 0) + 1
-            if event.task_id in by_task:
-                for listener in by_task[event.task_id]:
-                    listener.hear(event)
-            if event.worker_id in by_worker:
-                for listener in by_worker[event.worker_id]:
-                    listener.hear(event)
-        for (queue, kind), count in counts.items():
-            self.told[kind] += count
-            if kind in _FLOWS:
-                self.flows[queue, kind] += count
+        """Count the events, and pass each to the listeners of its task and of its worker."""
+        self._count(events)
+        by_task, by_worker = self._by_task, self._by_worker
+        if not by_task and not by_worker:
+            return
+        try:
+            for event in events:
+                if event.task_id in by_task:
+                    for listener in by_task[event.task_id]:
+                        listener.hear(event)
+                if event.worker_id in by_worker:
+                    for listener in by_worker[event.worker_id]:
+                        listener.hear(event)
+        except Exception as error:  # noqa: BLE001 - A listener's bug must not stop the node.
+            _log.error("an event listener failed", exc_info=error)
+            self.missed()
+
+    def missed(self) -> None:
+        """Make all listeners check the state, because they may have missed events."""
+        for listeners in (*self._by_task.values(), *self._by_worker.values()):
+            for listener in listeners:
+                listener.ring()
+
+    def _count(self, events: Sequence[Event]) -> None:
+        if events and events[0].index <= self._counted_after:
+            events = [event for event in events if event.index > self._counted_after]
+        for key, equal in groupby(map(_queue_and_kind, events)):
+            count = len(list(equal))
+            self.told[key[1]] += count
+            if key[1] in _FLOWS:
+                self.flows[key] += count
 
     def take_flows(self) -> Counter[tuple[str | None, str]]:
         """Return how many tasks of each queue were submitted and completed since the last call."""
@@ -125,7 +128,7 @@ class Watching:
     def close(self) -> None:
         """Ring all current and future bells, because the node is stopping."""
         self._is_closed = True
-        self._ring_all()
+        self.missed()
 
     @contextmanager
     def task_ending(self, task_id: str) -> Iterator[Bell]:
@@ -160,11 +163,6 @@ class Watching:
             listeners[key].remove(listener)
             if not listeners[key]:
                 del listeners[key]
-
-    def _ring_all(self) -> None:
-        for listeners in (*self._by_task.values(), *self._by_worker.values()):
-            for listener in listeners:
-                listener.ring()
 
 
 def _is_ending(event: Event) -> bool:

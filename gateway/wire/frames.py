@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 from msgspec import Raw, Struct
 
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
@@ -203,8 +204,8 @@ def read_told(message: bytes) -> Iterator[Replied | Pushed]:
         Misframed: the message breaks the protocol.
     """
     try:
-        frames = msgpack.unpackb(message)
-    except (ValueError, RecursionError, msgpack.UnpackException) as error:
+        frames = msgspec.msgpack.decode(message)
+    except (ValueError, RecursionError, msgspec.DecodeError) as error:
         raise _not_msgpack(error) from None
     return map(_server_frame, _frames(frames))
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from msgspec import Struct
+
 Object = Mapping[str, Any]
 
 NOW = 0.0
@@ -20,7 +22,7 @@ class Ask(NamedTuple):
     connection: int = 0  # The connection's number. Responses on earlier connections are ignored.
 
 
-class Start(NamedTuple):
+class Start(Struct, frozen=True):
     """Start this leased task."""
 
     lease: Object

@@ -18,7 +18,8 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.client.connection import AnswerLost, Connection, Unreachable
 from quorate.gateway.schema.problems import KINDS
-from quorate.gateway.websocket import CALLS_MAX, LEAVE_SECONDS
+from quorate.gateway.websocket import LEAVE_SECONDS
+from quorate.gateway.websocket_calls import CALLS_MAX
 from quorate.gateway.wire.frames import PROTOCOL
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.conftest import serve_replica

@@ -15,7 +15,7 @@ import pytest_asyncio
 from aiohttp import WSMsgType
 from yarl import URL
 
-from quorate.gateway import websocket
+from quorate.gateway import websocket, websocket_calls
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.server import bodies
 from quorate.gateway.wire.frames import MESSAGE_BYTES_MAX, PROTOCOL
@@ -198,7 +198,7 @@ async def test_calls_beyond_what_may_be_in_flight_are_refused_one_by_one(
     task = (await other.call("submit", {"type": "t", "data": 1}, timeout_seconds=10)).value
     greedy = await Connection.open(url)
     wait = {"id": task["id"], "wait": 60}
-    asked = [greedy.ask("task", wait) for _ in range(websocket.CALLS_MAX + 3)]
+    asked = [greedy.ask("task", wait) for _ in range(websocket_calls.CALLS_MAX + 3)]
 
     refused = await asyncio.wait_for(asyncio.gather(*asked[-3:]), WAIT_SECONDS)
     await unharmed(other)

@@ -88,7 +88,7 @@ def _waiters(state: State) -> Iterator[str]:
         if gate.blocked_waiters != sum(is_closed for _, is_closed in gate.waiters.values()):
             yield f"gate {gate.key} counts {gate.blocked_waiters} blocked waiters, which is wrong"
         for waiter, (share, is_closed) in gate.waiters.items():
-            if state.units_left and is_closed is gate.admits(share, state.flow.now_ms):
+            if is_closed is gate.admits(share, state.flow.now_ms):
                 yield f"gate {gate.key} has the wrong open/closed state for a waiter"
             if (gate, share) not in waiter.gates:
                 yield f"gate {gate.key} has a waiter that does not need it"

@@ -133,11 +133,10 @@ def exceptions_bytes(exceptions: tuple[RaisedException, ...]) -> int:
 
 def timeline_bytes(timeline: event_history.Packed) -> int:
     """Size of a task's later transitions, including the errors in them."""
-    errors = timeline[event_history.ERRORS]
-    size = ENTRY_BYTES * len(errors)
-    if errors.count(None) == len(errors):
-        return size
-    return size + sum(map(text_bytes, errors))
+    size = 0
+    for at in range(event_history.FIELDS, len(timeline), event_history.FIELDS):
+        size += ENTRY_BYTES + text_bytes(timeline[at])  # The error is the last field of an entry.
+    return size
 
 
 def kind_bytes(kind: Kind) -> int:

@@ -72,7 +72,7 @@ def take_due(state: State) -> bool:
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     if schedule is None or due_ms(by_timer(schedule)) > now_ms:
         return False
-    state.units_left -= UNITS - 1
+    state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     if schedule.queued_ms is not None and schedule.key not in state.schedules.open_tasks:
         if _submit(state, schedule, schedule.queued_ms, now_ms):
             schedule.queued_ms = None

@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.commands import (
     Refusal,
     Refused,
     Submit,
+    SubmitEach,
     Submitted,
     SubmittedTask,
 )
@@ -21,7 +22,7 @@ from quorate.cluster.state_machine.flow_control.unique_tasks import (
     unique_key,
 )
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task
+from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
 from quorate.cluster.state_machine.new_task import (
     NO_EXTRAS,
     Idempotency,
@@ -39,6 +40,8 @@ from quorate.cluster.state_machine.tasks.idempotency import (
     slot_of,
 )
 
+SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
+
 _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 
 
@@ -49,7 +52,19 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     IDEMPOTENCY_FULL when too many keys are remembered; QUEUE_FULL when a queue would get longer
     than its settings allow; CLUSTER_FULL when the new tasks exceed the memory quota.
     """
-    news = command.tasks
+    return _submit(state, command.tasks)
+
+
+def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
+    """Add each task that `submit` would accept by itself."""
+    together = _submit(state, command.tasks)
+    if isinstance(together, Submitted):
+        return together.tasks
+    replies = [_submit(state, (new,)) for new in command.tasks]
+    return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
+
+
+def _submit(state: State, news: tuple[NewTask, ...]) -> Submitted | Refused:
     if state.type_options.bytes_used:
         news = state.type_options.apply(news)
     are_new = _find_new(state, news)
@@ -279,17 +294,13 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
         is_early = run_at_ms > now.wall_ms + state.calendar_offset_ms
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
     state.newest_number = number = state.newest_number + 1
-    task = Task(
-        task_id,
-        payload,
-        kind,
-        extras,
-        SCHEDULED if is_early else PENDING,
-        now,
-        number,
-        0 if is_early else transitions.next_turn(state, kind.priority),
-        run_at_ms,
-    )
+    task = blank_task(task_id, payload, kind, now, number)
+    task.extras = extras
+    task.run_at_ms = run_at_ms
+    if is_early:
+        task.status = SCHEDULED
+    else:
+        task.turn = transitions.next_turn(state, kind.priority)
     ttl_ms = kind.policy.ttl_ms
     if is_dated:
         task.is_dated = True

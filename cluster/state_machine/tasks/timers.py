@@ -30,6 +30,7 @@ _Rule = Callable[[State], bool]  # Takes one due action; False if there is none.
 
 def run_timers(state: State) -> int:
     """Run as many due actions as the log entry's work budget allows. Return how many ran."""
+    _open_gates(state)
     before = state.units_left
     _apply(state, _RULES_BEFORE, before)
     # Bulk operations get half of the remaining work budget now. They also get whatever is left
@@ -112,13 +113,14 @@ def _next_timer(state: State) -> tuple[Task | None, int | None]:
     return task, due
 
 
-def _open_gate(state: State) -> bool:
-    """Reopen the next rate-limited gate whose timer is due, so that its tasks can start."""
-    gate = state.flow.timers.first
-    if gate is None or gate.timer is None or gate.timer[0] > state.flow.now_ms:
-        return False
-    usage.reopen(state, gate)
-    return True
+def _open_gates(state: State) -> None:
+    """Let tasks start whose rate limit allows them now.
+
+    `UNITS_MAX` does not apply here. Loading a snapshot opens all due gates, so a node that left
+    some closed would differ from a node that has just restarted.
+    """
+    while (gate := state.flow.timers.first) is not None and by_timer(gate)[0] <= state.flow.now_ms:
+        usage.reopen(state, gate)
 
 
 def _run_schedule(state: State) -> bool:
@@ -223,7 +225,7 @@ def _fire_timer(state: State) -> bool:
     return True
 
 
-_RULES_BEFORE: tuple[_Rule, ...] = (_open_gate, _time_out, _lose, _forget, _evict)
+_RULES_BEFORE: tuple[_Rule, ...] = (_time_out, _lose, _forget, _evict)
 _RULES_AFTER: tuple[_Rule, ...] = (
     *(_run_schedule, _fire_timer),
     *(_forget_operation, _forget_key, _forget_submission),

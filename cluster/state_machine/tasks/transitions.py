@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.model import (
     Run,
     Task,
     TaskStatus,
+    blank_run,
     due_key,
     key_of,
     turn_of,
@@ -32,7 +33,7 @@ def run_of(state: State, task: Task) -> Run:
     """Return the `Run` record of *task*, creating it if necessary."""
     run = task.run
     if run is None:
-        run = task.run = Run()
+        run = task.run = blank_run()
         state.bytes_used += sizes.RUN_BYTES
     return run
 

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.commands import Cancel, Release, Report, Retr
 from quorate.cluster.state_machine.event_history import EMPTY, ENTRIES_MAX
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Timeline
 from tests.cluster.state_machine.workload import entries
@@ -186,8 +187,8 @@ def test_what_is_no_timeline_is_not_loaded(timeline):
 def test_a_timeline_tells_its_entries_errors():
     timeline = packed([released(1, "xxx"), released(2), released(3, "yy")])
 
-    assert EMPTY[event_history.ERRORS] == ()
-    assert timeline[event_history.ERRORS] == ("xxx", None, "yy")
+    assert sizes.timeline_bytes(EMPTY) == 0
+    assert sizes.timeline_bytes(timeline) == 3 * sizes.ENTRY_BYTES + 2 * sizes.TEXT_BYTES + 5
 
 
 def test_every_kind_of_event_about_a_task_is_told_or_left_out():

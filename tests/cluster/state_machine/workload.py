@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.commands import (
     SetTypeOptions,
     Signed,
     Submit,
+    SubmitEach,
     Suspend,
     Tick,
 )
@@ -117,8 +118,9 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     node = rng.choice(NODES)
     is_newest = machine.version >= 3
     ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
+    submit = SubmitEach if is_newest and index > 40 and index % 2 else Submit
     draws: tuple[tuple[int, Command[Any]], ...] = (
-        (30, Submit(tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3))))),
+        (30, submit(tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3))))),
         (14, register(rng, worker_id, machine.version)),
         (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6, ahead=ahead)),
         (10, Heartbeat(worker_id, tokens, node)),

@@ -196,4 +196,4 @@ async def test_a_listener_that_fails_leaves_nobody_else_waiting(
     await asyncio.gather(reader, return_exceptions=True)
 
     assert rang
-    assert "was restarted" in caplog.text
+    assert "an event listener failed" in caplog.text

@@ -16,7 +16,9 @@ from quorate.cluster.state_machine.flow_control.records import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.conftest import Driver
+from tests.cluster.state_machine.copying import copy_of
 
 API = (("api", 1),)
 
@@ -122,6 +124,21 @@ def test_a_rate_spreads_the_starts(driver):
     assert driver.running() == ["a"]
     driver.after(1)
     assert driver.running() == ["a", "b"]
+
+
+def test_a_snapshot_agrees_when_more_rates_are_due_than_an_entry_has_actions(driver, monkeypatch):
+    for name in "xy":
+        driver.limit(name, rate=Rate(1, 1_000))
+        driver.submit(f"{name}1", f"{name}2", limits=((name, 1),))
+    driver.worker(slots=9)
+    monkeypatch.setattr(timers, "UNITS_MAX", 1)
+
+    driver.after(1_000)
+
+    driver.machine = copy_of(driver.machine)
+    driver.after(1)
+
+    assert driver.running() == ["x1", "y1", "x2", "y2"]
 
 
 def test_a_burst_may_start_at_once_after_a_pause(driver):

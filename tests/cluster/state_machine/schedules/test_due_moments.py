@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.schedules.records import (
     Overlap,
     task_id_of,
 )
+from quorate.cluster.state_machine.tasks import timers
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import (
@@ -50,6 +51,15 @@ def test_each_moment_gives_one_task(planner):
     assert (first.id, second.id) == tuple(
         task_id_of(("default", "s"), START_MS + n * MINUTE_MS) for n in (1, 2)
     )
+
+
+def test_an_occurrence_uses_no_more_actions_than_the_entry_has_left(planner, monkeypatch):
+    planner.put()
+    monkeypatch.setattr(timers, "UNITS_MAX", 3)
+
+    planner.after(MINUTE_MS)
+
+    assert (planner.minutes(), planner.machine.state.units_left) == ([1], 0)
 
 
 def test_the_tasks_of_a_schedule_can_be_listed(planner):

@@ -1,6 +1,7 @@
 """Submitting tasks."""
 
-from quorate.cluster.state_machine.commands import Refusal, Submit
+from quorate.cluster.state_machine.commands import Refusal, Submit, SubmitEach
+from quorate.cluster.state_machine.model import Run, Task, blank_run, blank_task
 from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine.conftest import Driver
@@ -14,6 +15,28 @@ def test_a_new_task_waits_for_a_worker(driver):
     reply = driver.submit("a")
 
     assert [tuple(task) for task in reply.tasks] == [("a", "pending", False)]
+
+
+def test_independent_submissions_are_accepted_or_refused_separately(driver):
+    assert driver.do(SubmitEach((new("a"),))) == (("a", "pending", False),)
+
+    first, conflict, repeat, last = driver.do(
+        SubmitEach((new("b"), new("a", type="other"), new("a"), new("c")))
+    )
+
+    assert conflict.refusal is Refusal.ID_CONFLICT
+    assert [each.is_duplicate for each in (first, repeat, last)] == [False, True, False]
+    driver.worker(slots=9)
+    assert driver.held() == ["a", "b", "c"]
+
+
+def test_the_fast_constructors_set_every_field_to_its_default(driver):
+    driver.submit("a")
+    known = driver.machine.state.task("default", "a")
+    expected = Task("b", b"", known.kind, None, known.status, known.created, 7)
+
+    assert repr(blank_task("b", b"", known.kind, known.created, 7)) == repr(expected)
+    assert repr(blank_run()) == repr(Run())
 
 
 def test_a_task_reads_as_it_was_submitted(driver):

@@ -1,0 +1,124 @@
+"""The newest events that this node applied. They are not part of the replicated state.
+
+To save memory, older events are stored by column, and a column of equal values keeps only one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice, repeat, takewhile
+from typing import Any
+
+from quorate.cluster.state_machine.events import Event, Position
+
+# How many events a node keeps in memory. In a busy cluster, these are the events of several
+# seconds. So if a node fails, its readers have enough time to reconnect to another node.
+KEPT_EVENTS_MAX = 100_000
+PLAIN_EVENTS = 1_000  # The newest events are not stored by column, because most readers want them.
+_COLUMN_EVENTS_MIN = 8  # For fewer events, columns would save too little.
+
+
+class _Columns:
+    """Consecutive events, stored by column. Any thread may iterate over them."""
+
+    __slots__ = ("_columns", "_count", "ends")
+
+    def __init__(self, events: tuple[Event, ...]) -> None:
+        self.ends = first, last = events[0], events[-1]
+        self._count = count = len(events)
+        columns: list[Sequence[Any]] = [
+            column[:1] if column[0] == column[-1] and column.count(column[0]) == count else column
+            for column in zip(*events, strict=True)
+        ]
+        if first.index == last.index:
+            columns[1] = range(first.offset, last.offset + 1)
+        self._columns = tuple(columns)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Event]:
+        columns = [each if len(each) > 1 else repeat(each[0], len(self)) for each in self._columns]
+        return map(Event._make, zip(*columns, strict=True))
+
+
+_Group = tuple[Event, ...] | _Columns
+
+
+class History:
+    """The newest events that this node applied, in numbered groups: usually one per log entry."""
+
+    def __init__(self, newest: Position) -> None:
+        self._entries: deque[_Group] = deque()
+        self._plain: deque[tuple[Event, ...]] = deque()  # The newest groups of `_entries`.
+        self._plain_events = 0
+        self._events = 0
+        self._dropped = newest  # The position of the newest event that is no longer kept.
+        self.first = 0  # The sequence number of the oldest stored group of events.
+
+    @property
+    def end(self) -> int:
+        """The number that the next group will get."""
+        return self.first + len(self._entries)
+
+    @property
+    def newest(self) -> Position:
+        """The position of the newest event, even if it is no longer kept."""
+        return _end_of(self._entries[-1]) if self._entries else self._dropped
+
+    def __getitem__(self, number: int) -> tuple[Event, ...]:
+        return tuple(self._entries[number - self.first])
+
+    def groups(self, number: int, last: int) -> Sequence[Iterable[Event]]:
+        """Return the event groups from group *number* up to the log index *last*.
+
+        The final group may extend beyond *last*.
+        """
+        entries = islice(self._entries, number - self.first, None)
+        found = takewhile(lambda group: _ends(group)[0].index <= last, entries)
+        return list(found)
+
+    def add(self, events: tuple[Event, ...]) -> None:
+        """Add the events of one entry, and drop the oldest ones above the limit."""
+        self._entries.append(events)
+        self._events += len(events)
+        self._plain.append(events)
+        self._plain_events += len(events)
+        while self._plain_events - len(self._plain[0]) >= PLAIN_EVENTS:
+            self._compact_oldest()
+        while self._events > KEPT_EVENTS_MAX:
+            gone = self._entries.popleft()
+            self.first += 1
+            self._events -= len(gone)
+            self._dropped = _end_of(gone)
+
+    def _compact_oldest(self) -> None:
+        from_end = len(self._plain)
+        events = self._plain.popleft()
+        self._plain_events -= len(events)
+        if len(events) >= _COLUMN_EVENTS_MIN and from_end <= len(self._entries):
+            self._entries[-from_end] = _Columns(events)
+
+    def restart(self, newest: Position) -> None:
+        """Drop all events and resume after *newest*. Used when this node has skipped events."""
+        self.first = self.end + 1  # Skip a group number, so that every reader detects the gap.
+        self._entries.clear()
+        self._events = 0
+        self._dropped = newest
+
+    def find(self, position: Position) -> int | None:
+        """The number of the first group with events after *position*; None if some are missing."""
+        if position < self._dropped:
+            return None
+        return self.first + bisect_right(self._entries, position, key=_end_of)
+
+
+def _ends(group: _Group) -> tuple[Event, Event]:
+    """The first and the last event of *group*."""
+    return group.ends if isinstance(group, _Columns) else (group[0], group[-1])
+
+
+def _end_of(group: _Group) -> Position:
+    return _ends(group)[1].position

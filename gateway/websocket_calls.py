@@ -1,0 +1,243 @@
+"""Runs the calls that arrive on one WebSocket connection. It does not use the socket itself.
+
+A call runs the handler of the HTTP route with the same name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Mapping
+from itertools import groupby
+
+from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
+from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.roles import Role
+from quorate.gateway.api import submit_groups
+from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.api.workers import complete_batch
+from quorate.gateway.schema import bulk, problems, requests
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.calls import (
+    CONTENT_BYTES_MAX,
+    Call,
+    FrameCall,
+    Operation,
+    Reply,
+    answer,
+)
+from quorate.gateway.server.measurements import OTHER
+from quorate.gateway.server.service import Service
+from quorate.gateway.tracing.active import attached
+from quorate.gateway.wire import frames
+from quorate.gateway.wire.encoding import Format, written
+from quorate.gateway.wire.frames import (
+    FRAME_BYTES_MAX,
+    Called,
+    Cancelled,
+    Told,
+)
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
+from quorate.gateway.wire.send_buffer import Outbox
+
+_WORKERS = (Role.WORK,)
+OPERATIONS: Mapping[str, Operation] = {
+    route.name: Operation.of(route.method, route.path, route.handler, route.roles)
+    for route in ROUTES
+} | {"complete_batch": Operation(complete_batch, (), has_body=True, roles=_WORKERS)}
+
+CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
+SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.
+STOPPING = "the node is stopping: use another node"
+
+_INDEX = "Quorate-Applied-Index"
+_MSGPACK = Format.MSGPACK
+_TOO_MANY = Problem(
+    "overloaded", f"this connection has {CALLS_MAX:,} calls in flight, which is the limit"
+)
+_TOO_MANY_PACKED = frames.packed(_TOO_MANY.body())  # Packed once, because it is sent often.
+
+_log = logging.getLogger(__name__)
+
+
+class CallsInFlight:
+    """The unanswered calls of one connection. Their replies are put into *outbox*."""
+
+    def __init__(self, service: Service, outbox: Outbox) -> None:
+        self._service = service
+        self._outbox = outbox
+        self._caller = current_caller()
+        self._loop = asyncio.get_running_loop()
+        self._in_flight: dict[int, asyncio.Task[None]] = {}
+        self._cancelled: set[asyncio.Task[None]] = set()  # Cancelled, but not ended yet.
+        self._groups: set[asyncio.Task[None]] = set()  # The tasks that answer several calls.
+        self.is_leaving = False  # If true, new calls are refused.
+        offer = Operation(self._take_offer, ("id",), has_body=True, roles=_WORKERS)
+        self._operations = {**OPERATIONS, "offer": offer}
+
+    @property
+    def tasks(self) -> set[asyncio.Task[None]]:
+        """The asyncio tasks that have not ended. The connection cancels them when it closes."""
+        return {*self._in_flight.values(), *self._cancelled, *self._groups}
+
+    async def answered(self) -> None:
+        """Wait until every call in flight is answered."""
+        while running := [task for task in self._in_flight.values() if not task.done()]:
+            await asyncio.gather(*running, return_exceptions=True)
+
+    async def take(self, message: bytes) -> None:
+        """Start the calls in a message. If the message is small, all its calls start at once.
+
+        Raises:
+            Misframed: the message breaks the protocol.
+        """
+        if len(message) <= INLINE_BYTES_MAX:
+            for fits, calls in groupby(frames.read_calls(message), submit_groups.fits):
+                if fits and submit_groups.is_enabled(self._service):
+                    self._begin_group(calls)
+                else:
+                    for called in calls:
+                        self._begin(called)
+            return
+        is_short = len(message) <= SPLIT_BYTES_MAX
+        for frame in frames.split(message) if is_short else await aside(frames.split, message):
+            await self._take_frame(frame)
+
+    async def _take_frame(self, frame: bytes) -> None:
+        if len(frame) <= INLINE_BYTES_MAX:
+            self._begin(frames.read_call(frame))
+            return
+        number = frames.call_number(frame)
+        try:
+            if len(frame) > CONTENT_BYTES_MAX:  # A large frame may have too many values.
+                await aside(bulk.refuse_too_many_packed, frame)
+        except Problem as problem:
+            self._reply_problem(number, problem)
+        else:
+            self._begin(await aside(frames.read_call, frame), is_large=True)
+
+    def _begin(self, called: Told, *, is_large: bool = False) -> None:
+        if isinstance(called, Called):
+            if self._admit(called.number):
+                self._start(called, is_large=is_large)
+        elif isinstance(called, Cancelled):
+            self._cancel(called.number)
+        else:
+            self._reply_problem(called.number, Problem("undecodable", called.reason))
+
+    def _admit(self, number: int) -> bool:
+        """Return whether a new call may start. If not, reply with the reason."""
+        if number in self._in_flight:
+            raise frames.number_in_use(number)
+        if self.is_leaving:
+            self._reply_problem(number, Problem("stopping", STOPPING))
+            return False
+        if len(self._in_flight) >= CALLS_MAX:
+            self._service.measures.problem(_TOO_MANY.code)
+            self._outbox.put(frames.packed_reply(number, _TOO_MANY.status, _TOO_MANY_PACKED, 0))
+            return False
+        return True
+
+    def _start(self, called: Called, *, is_large: bool = False) -> None:
+        answering = self._answer(called, is_large=is_large)
+        self._in_flight[called.number] = asyncio.Task(answering, loop=self._loop, name="call")
+
+    def _begin_group(self, calls: Iterable[Told]) -> None:
+        """Start several `submit` calls in one asyncio task."""
+        admitted: list[Called] = []
+        task = asyncio.Task(self._answer_group(admitted), loop=self._loop, name="calls")
+        self._groups.add(task)
+        for called in calls:
+            if isinstance(called, Called) and self._admit(called.number):
+                admitted.append(called)
+                self._in_flight[called.number] = task
+
+    async def _answer_group(self, calls: list[Called]) -> None:
+        service = self._service
+        started = service.now()
+        outcomes = await submit_groups.submit(service, calls, OPERATIONS["submit"].roles)
+        durations, seconds = service.measures.calls["submit"], service.now() - started
+        task = asyncio.current_task(self._loop)
+        self._groups.discard(task)
+        for called in calls:
+            number = called.number
+            if self._in_flight.get(number) is not task:
+                continue  # This call was cancelled.
+            outcome = outcomes[number]
+            if outcome is None:
+                self._start(called)
+                continue
+            del self._in_flight[number]
+            durations.add(seconds)
+            if isinstance(outcome, bytes):
+                self._outbox.put(outcome)
+            else:
+                self._reply_problem(number, outcome)
+
+    def _cancel(self, number: int) -> None:
+        """Cancel a call, unless it has been answered already."""
+        task = self._in_flight.pop(number, None)
+        if task is not None and task not in self._groups:
+            task.cancel()
+            self._cancelled.add(task)
+            task.add_done_callback(self._cancelled.discard)
+
+    async def _answer(self, called: Called, *, is_large: bool) -> None:
+        """Run a call's handler, and send its reply or problem."""
+        service, outbox, number = self._service, self._outbox, called.number
+        task = self._in_flight[number]
+        started = service.now()
+        operation = self._operations.get(called.name)
+        try:
+            if operation is None:
+                self._reply_problem(number, _unknown(called.name))
+                return
+            call = FrameCall(service, operation, called, is_large)
+            if self._caller is not None:
+                self._caller.check_roles(operation.roles)
+            # This task has inherited the caller from the request that opened the connection.
+            reply = await answer(operation.handler, call)
+            if not outbox.is_writable:
+                await outbox.wait_writable()
+            value = await written(reply.value, _MSGPACK)
+            if len(value) > FRAME_BYTES_MAX:
+                self._reply_problem(number, _too_large(value))
+                return
+            index = int(reply.headers.get(_INDEX, 0))
+            outbox.put(frames.packed_reply(number, reply.status, value, index))
+        except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
+            with attached(called.extras):  # Adds the trace ids to the log line.
+                problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
+            self._reply_problem(number, problem)
+        finally:
+            # If this call was cancelled, a new call may already use its number.
+            if self._in_flight.get(number) is task:
+                del self._in_flight[number]
+            del task  # Avoid a reference cycle between a cancelled task and its traceback.
+            name = OTHER if operation is None else called.name
+            service.measures.calls[name].add(service.now() - started)
+
+    async def _take_offer(self, call: Call) -> Reply:
+        """Push tasks to a worker over this connection from now on. HTTP has no such route."""
+        worker_id = call.path_id("worker_unknown")
+        offering = await call.parse(lambda body: requests.offering(body.value))
+        await self._service.check_worker(worker_id)
+        index = await self._service.sessions.offer(worker_id, offering, self._outbox)
+        offered = {"success": True, "complete_batch": self._service.rules >= BATCHES_FROM}
+        return Reply(offered, headers={_INDEX: str(index)})
+
+    def _reply_problem(self, number: int, problem: Problem) -> None:
+        self._service.measures.problem(problem.code)
+        value = frames.packed(problem.body())
+        self._outbox.put(
+            frames.packed_reply(number, problem.status, value, int(problem.headers.get(_INDEX, 0)))
+        )
+
+
+def _unknown(name: str) -> Problem:
+    return Problem("not_found", f"unknown call {name[:64]!r}")
+
+
+def _too_large(value: bytes) -> Problem:
+    detail = f"the reply has {len(value):,} bytes, the limit is {FRAME_BYTES_MAX:,}"
+    return Problem("too_large", detail)
