@@ -48,6 +48,19 @@ async def test_a_task_names_its_submitter(guarded: Guarded) -> None:
         assert (await handle.task())["submitted_by"] == "shop"
 
 
+@pytest.mark.parametrize(
+    ("role", "queues"), [("read", ()), ("work", ("other",)), ("submit", ("other",))]
+)
+async def test_concurrent_submissions_are_each_checked(guarded: Guarded, role, queues) -> None:
+    token = guarded.issue(f"concurrent-{role}", [role], queues)
+
+    async with Client(guarded.url, token=token) as client:
+        calls = [client.submit("a", number) for number in range(3)]
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+
+    assert [getattr(error, "status", None) for error in errors] == [403] * 3
+
+
 async def test_events_say_who_did_something(guarded: Guarded, web: aiohttp.ClientSession) -> None:
     token, queue = guarded.issue("ann", ["admin"]), f"audited-{new_id()}"
     seen: dict[str, str | None] = {}
