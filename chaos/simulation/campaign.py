@@ -1,8 +1,8 @@
-"""Simulation campaigns: run many seeds in several processes, and shrink a plan that fails.
+"""Runs the simulation for many seeds (a campaign), and shrinks a plan that fails.
 
-Shrinking is delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
-Input", 2002): it leaves out a part of the plan, and keeps the smaller plan if this still fails. It
-first shortens the list of faults, then the traffic.
+The seeds run in several processes. Shrinking is delta debugging (Zeller and Hildebrandt,
+"Simplifying and Isolating Failure-Inducing Input", 2002): it leaves out a part of the plan, and
+keeps the smaller plan if that plan still fails. It first removes faults, then reduces the traffic.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
 
 
 def shrink(plan: Plan, fails: Callable[[Plan], bool], *, tries: int = 200) -> Plan:
-    """Shrink the plan as long as *fails* stays true for it, with at most *tries* runs."""
+    """Return a smaller plan for which *fails* is still true. Call *fails* at most *tries* times."""
     left = tries
 
     def still_fails(candidate: Plan) -> bool:
@@ -83,13 +83,16 @@ _SIMPLER: tuple[Callable[[Plan], Plan], ...] = (
 )
 
 
-# Replace each process after this many seeds. Otherwise heap fragmentation makes it grow by half a
-# gigabyte an hour.
+# Replace each process after this many seeds. Otherwise heap fragmentation makes its memory grow by
+# half a gigabyte an hour.
 SEEDS_A_PROCESS = 100
 
 
 class Terms(NamedTuple):
-    """Settings that all runs of a campaign share; if a field is None, each seed draws a value."""
+    """Settings that all runs of a campaign share.
+
+    If `nodes` or `profile` is None, each run chooses a random value from its seed.
+    """
 
     nodes: int | None = None
     profile: str | None = None
@@ -113,7 +116,8 @@ class Tally:
     entries: int = 0
     terms: int = 0
     acknowledged: int = 0
-    happened: Counter[str] = field(default_factory=Counter)  # How often each effect occurred.
+    # How often each notable event, such as a snapshot transfer, occurred.
+    happened: Counter[str] = field(default_factory=Counter)
 
     def add(self, report: Report) -> None:
         """Add the report of one seed."""
@@ -132,7 +136,7 @@ class Tally:
             self.inconclusive.append(report.plan.seed)
 
     def as_json(self, *, wall_seconds: float) -> dict[str, Any]:
-        """The totals as plain values, with the simulation speed."""
+        """The totals as JSON-compatible values, including the simulation speed."""
         return {
             "seeds": self.seeds,
             "held": self.held,
@@ -186,10 +190,10 @@ def _run(seed: int, terms: Terms) -> Report:
 
 
 def seeds_until_caught(bug: str, *, first_seed: int, seeds_max: int) -> dict[str, Any]:
-    """Run seeds until one detects *bug*; return how many it took, and which rule was broken.
+    """Run seeds until one detects *bug*; return the number of seeds and the violated rule.
 
-    `seeds` is None if no seed detects the bug. A seed that also fails without the bug does not
-    count.
+    If no seed detects the bug, `seeds` in the result is None. A seed that also fails without the
+    bug does not count.
     """
     terms = Terms(profile=bugs()[bug].profile, bug=bug)
     caught: dict[str, Any] = {"bug": bug, "theme": terms.profile}

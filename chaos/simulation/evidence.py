@@ -1,7 +1,8 @@
-"""Evidence of a simulated run, in the form that the checkers of real runs expect.
+"""Records a simulated run as `Evidence`, the input of the checkers that verify real runs.
 
-It holds only what a run of real processes leaves: the clients' history, and what nodes report and
-log. The simulation's own checks are recorded but do not end the run.
+The record holds only data that a run of real processes also produces: the clients' history, and
+what nodes report and log. Violations that the simulation's own checks find are ignored, so they do
+not end the run.
 """
 
 from __future__ import annotations
@@ -32,12 +33,13 @@ _OUTCOME_VERBS: dict[type[Command[Any]], str] = {
     Fail: "fail",
     Release: "release",
 }
-# Stands for every task's result, because workers report a different result in each attempt.
+# A placeholder for the result of every task. The real results are not used, because workers report
+# a different result in each attempt.
 _DONE = "done"
 
 
 def gather(plan: Plan, *, bug: str | None = None) -> Evidence:
-    """Run *plan*, with *bug* planted, and return the evidence."""
+    """Run *plan*, with *bug* planted, and return the data that the checkers need."""
     with ExitStack() as stack:
         stack.enter_context(plant(bug))
         logs: dict[str, dict[int, Entry]] = defaultdict(dict)
@@ -75,7 +77,7 @@ def _sight(at: float, node: SimulatedNode, index: int, state_hash: bytes) -> Sig
 
 
 def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
-    """One row for each task of an attempt; none for requests that the checkers do not cover."""
+    """Yield one history row for each task in a request, if the checkers cover such requests."""
     asked, value = attempt.asked, attempt.value
     type_ = _TYPES.get(attempt.outcome, Type.INFO)
     if isinstance(value, Refused):
@@ -124,9 +126,10 @@ def _is_whole(ledger: dict[int, Any]) -> bool:
 
 
 def _final(simulation: Simulation) -> dict[str, str | None]:
-    """The final status of each task on the most advanced node; None if the task does not exist.
+    """Return the final status of each task, from the node with the highest applied index.
 
-    Tasks that are still waiting when the run ends are left out.
+    The status is None if the task does not exist. Tasks that are unfinished when the run ends are
+    left out.
     """
     serving = [node.replica for node in simulation.cluster.nodes if node.replica is not None]
     if not serving:

@@ -1,4 +1,4 @@
-"""The history of simulated clients: one row per attempt, with times of the virtual clock.
+"""The request history of simulated clients: one row per attempt, timed by the virtual clock.
 
 An attempt has the outcome `fail` only if it certainly had no effect. After a timeout or a broken
 connection, the outcome is `info`, which means unknown.
@@ -36,7 +36,8 @@ class Attempt:
     kind: Kind
     node: str
     asked: Any  # The command or the query.
-    tag: str  # Identifies the command in the log; empty if the command has no field for it.
+    # Identifies a write in the log, if its command has a field for the tag. Empty for a read.
+    tag: str
     invoked: float
     min_index: int = 0
     returned: float = float("inf")
@@ -53,7 +54,7 @@ class History:
     attempts: list[Attempt] = field(default_factory=list)
 
     def count(self, outcome: Outcome, *kinds: Kind) -> int:
-        """Count the attempts with *outcome*. If *kinds* are given, count only those kinds."""
+        """Count the attempts with *outcome*. If *kinds* are given, count only such requests."""
         return sum(
             each.outcome is outcome and (not kinds or each.kind in kinds) for each in self.attempts
         )

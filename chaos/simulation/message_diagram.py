@@ -1,7 +1,8 @@
 """Draws the messages between simulated nodes as a sequence diagram: an SVG without scripts.
 
 Each node is a vertical line, and time runs downwards. Every message and every event has a row of
-its own, so labels cannot overlap. The same message, sent again and again, is drawn once.
+its own, so labels cannot overlap. A message that is sent repeatedly is drawn only once, with a
+count.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ from xml.sax.saxutils import escape
 
 COLUMN, LEFT, RIGHT = 300, 130, 60  # Distance between two nodes, and the margins.
 ROW, EVENT_ROW = 23, 30
-TOGETHER_SECONDS = 0.1  # A message that is repeated after a longer pause gets a new row.
-SLOW_SECONDS = 0.005  # Slower messages are labelled with the time that they took.
+# A repeated message gets a new row if the pause before it is longer than this.
+TOGETHER_SECONDS = 0.1
+SLOW_SECONDS = 0.005  # A message that takes at least this long is labelled with its delay.
 LEGEND_COLUMNS, LEGEND_ROW = 3, 20
 
 
@@ -76,7 +78,7 @@ MEANINGS: Mapping[str, Meaning] = {
     "greeting": Meaning("connects", "others"),
     "proof": Meaning("proves that it knows the secret", "others"),
     "snapshot": Meaning("part of a snapshot", "others"),
-    "disks": Meaning("which disks the nodes have", "others"),
+    "disks": Meaning("what it knows about the nodes' disks", "others"),
     "bytes": Meaning("part of a message", "others"),
 }
 _STATES = {  # The state of a node after each kind of event.

@@ -1,4 +1,4 @@
-"""The plan of a simulated run, drawn from one seed: nodes, traffic and faults.
+"""The plan of a simulated run, generated from one seed: nodes, traffic and faults.
 
 A plan is complete before the run starts: nothing in it depends on what happens later.
 """
@@ -20,12 +20,13 @@ from quorate.chaos.simulation.faults.generators import (
 from quorate.chaos.simulation.hosts.clock import Dice, dice
 from quorate.chaos.simulation.workload_profiles import PROFILES, WorkloadProfile
 
-SECONDS = (8.0, 20.0)  # How long faults are injected.
+SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
 PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
-# The profile name for seeds without a special workload. They mix all fault generators.
+# The profile name for runs without a workload profile. Such runs may use any fault generator.
 ORDINARY = "ordinary"
-FIRST_FAULT_SECONDS = 1.0  # By then, the cluster should have its first leader.
+# No fault starts before this time, so that the cluster can elect its first leader.
+FIRST_FAULT_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +49,7 @@ class Plan:
     segment_bytes: int
     snapshot_bytes: int  # How much the log grows before the next snapshot.
     batch_entries: int  # Maximum number of entries in one append message.
-    tail_entries: int  # How many log entries before a snapshot are kept.
+    tail_entries: int  # How many of the log entries that a snapshot covers are kept.
     faults: tuple[Fault, ...]
     stewards: int = 0  # Queue administrators. Older plan files do not have this field.
     deadly: float = 0.0  # The share of tasks that kill every worker that runs them.
@@ -58,12 +59,12 @@ class Plan:
     )
 
     def as_json(self) -> dict[str, Any]:
-        """The plan as plain values, for a file."""
+        """The plan as JSON-compatible values, for saving to a file."""
         return asdict(self) | {"faults": [[*fault] for fault in self.faults]}
 
     @classmethod
     def from_json(cls, content: dict[str, Any]) -> Plan:
-        """The plan that `as_json` wrote."""
+        """Rebuild a plan from the output of `as_json`."""
         faults = tuple(Fault(at, kind, tuple(args)) for at, kind, args in content["faults"])
         pairs = {name: tuple(content[name]) for name in ("latency", "sync_seconds")}
         members: dict[str, Any] = {**content, **pairs, "faults": faults}
@@ -71,7 +72,7 @@ class Plan:
 
 
 def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> Plan:
-    """Draw the plan of *seed*; *nodes* and *profile*, if given, replace the drawn values."""
+    """Generate the plan for *seed*. If given, *nodes* and *profile* override the random choices."""
     roll = dice(seed, "plan")
     drawn = roll.choices((1, 3, 5), weights=(1, 7, 2))[0]
     latency_low = roll.choice((0.0001, 0.0005, 0.005))
@@ -97,7 +98,8 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
         faults=(),
         stewards=dice(seed, "stewards").choice((0, 0, 1)),
     )
-    # Choose the profile with its own random generator, so that ordinary plans are unaffected.
+    # Choose the profile with a separate random generator, so that this choice does not change the
+    # plans that have no profile.
     roll = dice(seed, "theme")
     drawn_profile = roll.choice(sorted(PROFILES)) if roll.random() < PROFILED else ORDINARY
     profile = profile or drawn_profile
@@ -122,7 +124,7 @@ def _ordinary(plan: Plan) -> Plan:
 def _profiled(
     plan: Plan, profile: WorkloadProfile, *, fixed: Mapping[str, tuple[Any, ...]]
 ) -> Plan:
-    """Apply the settings and faults of *profile* to *plan*. The fields in *fixed* stay."""
+    """Apply the settings and faults of *profile* to *plan*. *fixed* overrides those settings."""
     roll = dice(plan.seed, "faults")
     shape = {**profile.shape, **fixed}
     plan = replace(plan, **{field: roll.choice(choices) for field, choices in shape.items()})
@@ -134,7 +136,7 @@ def _profiled(
 def schedule(
     plan: Plan, fault_generators: Sequence[FaultGenerator], pace: float, roll: Dice
 ) -> tuple[Fault, ...]:
-    """Draw faults, *pace* seconds apart on average, until the plan's time is over."""
+    """Generate faults, *pace* seconds apart on average, for the duration of the plan."""
     names = [f"node{number}" for number in range(1, plan.nodes + 1)]
     faults: list[Fault] = []
     at = FIRST_FAULT_SECONDS

@@ -1,4 +1,7 @@
-"""Runs one seed: inject faults, heal the cluster, then check that it serves and converges.
+"""Runs the simulation for one seed.
+
+A run injects faults, heals them, and then checks that the cluster serves requests and that all
+nodes reach the same state.
 
 Invariants are checked all the time; the first violation ends the run.
 """
@@ -33,11 +36,14 @@ from quorate.cluster.raft import log_replication
 from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
 
-CHANGE_SECONDS = 30.0  # A membership change in progress must finish this soon after the heal.
-LIVENESS_SECONDS = 20.0  # Ten writes in a row must succeed through every node within this time.
+# After all faults are healed, a membership change in progress must finish within this time.
+CHANGE_SECONDS = 30.0
+# After all faults are healed, each node must accept ten writes in a row within this time.
+LIVENESS_SECONDS = 20.0
 LIVENESS_WRITES = 10
 CONVERGENCE_SECONDS = 10.0
-# Maps each statistic to a crash point. The statistic counts how often that point is reached.
+# For each statistic in the report, the crash point (a named location in the product's code) whose
+# executions it counts.
 PASSED = {
     "snapshots taken": "snapshot.taken",
     "snapshot transfers": "snapshot.transfer_begins",
@@ -67,10 +73,10 @@ class Report:
     entries: int  # Log entries that at least one node applied.
     terms: int  # Terms that had a leader.
     attempts: dict[str, int]
-    happened: dict[str, int]  # How often each effect of a fault occurred, by name.
+    happened: dict[str, int]  # How often each notable event, such as a snapshot transfer, occurred.
 
     def as_json(self) -> dict[str, Any]:
-        """The report as plain values."""
+        """The report as JSON-compatible values."""
         return {
             "seed": self.plan.seed,
             "verdict": str(self.verdict),
@@ -113,7 +119,7 @@ class Simulation:
         return self._report()
 
     def run_quietly(self) -> Report:
-        """Run without garbage collection, and without the many log lines of broken nodes."""
+        """Like `run`, but disable garbage collection and logging. Failing nodes log many lines."""
         level = logging.root.manager.disable
         logging.disable(logging.CRITICAL)
         was_collecting = gc.isenabled()
@@ -163,20 +169,20 @@ class Simulation:
         for probe in probes:
             if not probe.is_satisfied and self._can_start(probe.nodes[0]):
                 self.judge.broken(
-                    "the cluster serves after the heal",
+                    "the cluster accepts writes after all faults are healed",
                     f"only {probe.in_a_row} writes in a row succeeded "
                     f"through {probe.nodes[0].name} within {LIVENESS_SECONDS:g} s",
                 )
 
     def _finish_changing(self) -> None:
-        """Wait for the operator's current change, then remove nodes that are no longer members."""
+        """Wait for the current membership change, then shut down nodes that are not members."""
         operator = self.cluster.operator
         operator.finish()
         deadline = self.world.now + CHANGE_SECONDS
         while operator.is_busy and not self.world.is_halted:
             if self.world.now >= deadline:
                 what = operator.orders[-1] if operator.orders else "nothing"
-                self.judge.broken("membership changes finish after the heal", f"{what}")
+                self.judge.broken("membership changes finish once faults are healed", f"{what}")
                 break
             self._run_until(self.world.now + 0.2)
         for node in list(self.cluster.nodes):
@@ -238,7 +244,7 @@ class Simulation:
         return not node.refuses_to_start
 
     def _run_until(self, moment: float) -> None:
-        """Run until *moment*, and check the expensive invariants at regular intervals."""
+        """Run until the time *moment*, and check the expensive invariants at regular intervals."""
         while self.world.now < moment and not self.world.is_halted:
             look_at = (self.world.now // LOOK_SECONDS + 1) * LOOK_SECONDS
             self.world.run(min(moment, look_at))
@@ -306,7 +312,7 @@ def simulate(plan: Plan, *, bug: str | None = None) -> Report:
 
 @contextmanager
 def _tuned(plan: Plan) -> Iterator[None]:
-    """Set the product's constant for the size of an append batch to the value in *plan*."""
+    """Temporarily set the product's maximum append batch size to the value in *plan*."""
     usual, log_replication.BATCH_ENTRIES = log_replication.BATCH_ENTRIES, plan.batch_entries
     try:
         yield

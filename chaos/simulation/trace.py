@@ -51,12 +51,12 @@ class Recorder:
 
 
 def in_words(fault: Fault) -> str:
-    """A fault as text: `cut node2 node3`."""
+    """Format a fault as a string, such as `cut node2 node3`."""
     return " ".join([fault.kind.replace("_", " "), *map(str, fault.args)])
 
 
 def kind_of(content: bytes) -> str:
-    """The type of a frame's first message; `bytes` for a part of a frame."""
+    """The type of the first message in a frame, or `bytes` if *content* is not a whole frame."""
     reader = FrameReader()
     reader.bytes_max = FRAME_BYTES_MAX
     try:
@@ -69,7 +69,7 @@ def kind_of(content: bytes) -> str:
     return "bytes"
 
 
-QUIET_SECONDS = 1.0  # Time between two summaries of the requests.
+QUIET_SECONDS = 1.0  # How often the log gets a line that summarizes the clients' requests.
 
 
 class Narrator:

@@ -1,7 +1,8 @@
-"""Workload profiles: settings for event sequences that ordinary random plans rarely reach.
+"""Workload profiles: plan settings that cause situations which are rare in fully random plans.
 
-A profile sets the plan's load, latencies and sizes, and chooses the fault generators. It adds no
-new kind of fault: an ordinary plan can produce the same events.
+A profile sets the plan's load, latencies and sizes, and chooses the fault generators. Most profiles
+only make a situation more likely. A few faults occur only in profiles: a link that is slow in one
+direction, an error of all clocks, and copied data directories.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "short-logs": WorkloadProfile(
-        "snapshots are installed on logs that extend beyond them",
+        "a node installs a snapshot although its log has entries after that snapshot",
         (sequences.fall_behind, sequences.strand),
         (1.5, 2.0),
         {
@@ -104,7 +105,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "limited": WorkloadProfile(
-        "tasks wait for keys, limits and tenants while leaders and nodes fail",
+        "keys, limits and tenant fairness delay tasks while leaders and other nodes fail",
         (generators.change_leader, generators.kill, generators.isolate),
         (2.0, 5.0),
         {
@@ -178,7 +179,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "begun-anew": WorkloadProfile(
-        "a leader restarts unnoticed and no longer knows which proposals it accepted",
+        "a leader restarts and forgets which proposals it accepted, and a follower resends them",
         (sequences.begin_anew,),
         (2.0, 3.0),
         {
@@ -194,7 +195,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "estranged-heirs": WorkloadProfile(
-        "one node is in a later term than all others, and no node follows it",
+        "one node has a higher term than all other nodes, but is not the leader",
         (sequences.stand_in_vain,),
         (2.0, 3.0),
         {
@@ -311,7 +312,7 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "older-copies": WorkloadProfile(
-        "data directories are restored from older copies, or copies start elsewhere",
+        "data directories are restored from older copies, or a second node starts from a copy",
         (sequences.put_back, sequences.put_back, sequences.start_copy),
         (1.0, 3.0),
         {

@@ -1,1 +1,4 @@
-"""Planted bugs: each removes one rule of the product, and a simulation must detect it."""
+"""Planted bugs: deliberate defects in the product, which the simulation must detect.
+
+Each bug makes the product violate one of its rules.
+"""

@@ -34,7 +34,7 @@ def bugs() -> Mapping[str, Planted]:
 
 @contextmanager
 def plant(name: str | None) -> Iterator[None]:
-    """Run with the bug *name* in the product; None plants nothing."""
+    """Plant the bug *name* while the context is open. If *name* is None, plant no bug."""
     with ExitStack() as stack:
         if name is not None:
             PLANTED[name].patch(stack)

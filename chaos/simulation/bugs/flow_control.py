@@ -34,7 +34,7 @@ def _places_not_given_back(stack: ExitStack) -> None:
 
 @planted("keys-shared", "tasks with the same key run one at a time", profile=PROFILE)
 def _keys_shared(stack: ExitStack) -> None:
-    """A task that waits for its retry gives up its key."""
+    """Let the next task with the same key start while an earlier task waits for its retry."""
 
     def make(original: Any) -> Any:
         def retry_after(state: Any, task: Task, *args: Any, **named: Any) -> None:

@@ -15,7 +15,11 @@ from quorate.cluster.transport.wire import Greeting
 PROFILE = "wrong-clocks"
 
 
-@planted("leaders-own-clock", "one wrong clock does not change wall time", profile=PROFILE)
+@planted(
+    "leaders-own-clock",
+    "one node's wrong clock does not change the cluster's wall time",
+    profile=PROFILE,
+)
 def _leaders_own_clock(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
         def now_ms(self: MajorityClock) -> int:
@@ -27,12 +31,18 @@ def _leaders_own_clock(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "now_ms", make)
 
 
-@planted("outages-not-counted", "time without a leader counts towards delays", profile=PROFILE)
+@planted(
+    "outages-not-counted", "a task's delay keeps running while there is no leader", profile=PROFILE
+)
 def _outages_not_counted(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "follow", constant(False))
 
 
-@planted("dates-not-corrected", "dates follow the clocks of a majority", profile=PROFILE)
+@planted(
+    "dates-not-corrected",
+    "the cluster's date follows the clocks of a majority of the nodes",
+    profile=PROFILE,
+)
 def _dates_not_corrected(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "decision", constant(None))
 
@@ -42,7 +52,7 @@ _PROFILE = "older-copies"
 
 @planted(
     "older-copy-votes",
-    "a node restored from an older copy votes as if it still had its newest log",
+    "a node restored from an older copy votes as if it still had the entries that it lost",
     profile=_PROFILE,
 )
 def _older_copy_votes(stack: ExitStack) -> None:

@@ -15,14 +15,18 @@ from quorate.cluster.state_machine.tasks import suspects
 PROFILE = "deadly-tasks"
 
 
-@planted("leases-cut-short", "a worker keeps each task for a whole lease", profile=PROFILE)
+@planted(
+    "leases-cut-short",
+    "a task is not taken from its worker before a full lease period has passed",
+    profile=PROFILE,
+)
 def _leases_cut_short(stack: ExitStack) -> None:
     replace(stack, workers, "is_owed_time", constant(False))
 
 
 @planted(
     "dead-workers-served",
-    "a worker silent for a whole lease gets no new tasks",
+    "a worker that has been silent for a full lease period gets no new tasks",
     profile=PROFILE,
 )
 def _dead_workers_served(stack: ExitStack) -> None:

@@ -1,7 +1,7 @@
-"""How bugs are planted: each replaces one function of the product until a context ends.
+"""Plants a bug by replacing a function of the product while a context manager is open.
 
-The product itself has no switches for this. If the replaced function no longer exists, planting the
-bug fails.
+The product itself contains no flags that enable bugs. If the replaced function no longer exists,
+planting the bug fails.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Planted(NamedTuple):
     name: str
     removes: str  # The rule that the bug breaks. Labels such as D14 refer to docs/raft.md.
     patch: Patch
-    # A workload profile that exposes the bug quickly, or None if ordinary seeds are enough.
+    # A workload profile that exposes the bug quickly, or None if runs without a profile find it.
     profile: str | None
 
 
@@ -30,7 +30,7 @@ PLANTED: dict[str, Planted] = {}
 
 
 def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[[Patch], Patch]:
-    """Add a patch to the catalogue."""
+    """Return a decorator that adds a patch function to the catalogue of planted bugs."""
 
     def enter(patch: Patch) -> Patch:
         PLANTED[name] = Planted(name, removes, patch, profile)

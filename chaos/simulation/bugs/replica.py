@@ -61,7 +61,7 @@ def _read_unapplied(stack: ExitStack) -> None:
 
 @planted(
     "parcels-of-another-term",
-    "a leader accepts forwarded proposals only if they were sent to the leader of its term",
+    "a leader accepts a forwarded proposal only if it is addressed to the leader's current term",
     profile="late-words",
 )
 def _parcels_of_another_term(stack: ExitStack) -> None:
@@ -81,7 +81,7 @@ def _parcels_not_remembered(stack: ExitStack) -> None:
 
 @planted(
     "refuse-what-was-forgotten",
-    "a leader refuses forwarded proposals only if it certainly did not accept them",
+    "a node refuses a forwarded proposal only if it is certain that it did not accept it earlier",
     profile="begun-anew",
 )
 def _refuse_what_was_forgotten(stack: ExitStack) -> None:

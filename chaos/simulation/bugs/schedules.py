@@ -1,4 +1,7 @@
-"""Planted bugs in schedules. A moment is a time at which a schedule must submit a task."""
+"""Planted bugs in schedules.
+
+In identifiers, `moment` means a due time: a time at which a schedule must submit a task.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ PROFILE = "scheduled"
 
 @planted("moments-repeated", "a schedule submits one task for each due time", profile=PROFILE)
 def _moments_repeated(stack: ExitStack) -> None:
-    """Make the leader plan each due time twice, with task ids that do not depend on the time."""
+    """Make the leader plan each due time twice.
+
+    The two tasks get different ids, so the second one is not rejected as a duplicate.
+    """
 
     def make(original: Any) -> Any:
         return lambda timing, *, after_ms: original(timing, after_ms=after_ms - 1)
@@ -39,25 +45,31 @@ def _moments_run_early(stack: ExitStack) -> None:
 
 @planted(
     "missed-moments-forgotten",
-    "due times for which no task was submitted are counted",
+    "a schedule counts the due times that it missed",
     profile=PROFILE,
 )
 def _missed_moments_forgotten(stack: ExitStack) -> None:
     replace(stack, due_moments, "_miss", constant(None))
 
 
-@planted("late-moments-run", "`catch_up` says which late tasks of a schedule run", profile=PROFILE)
+@planted(
+    "late-moments-run", "overdue tasks run only if the `catch_up` option allows it", profile=PROFILE
+)
 def _late_moments_run(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
         return lambda _schedule, late, _now_ms: late
 
     replace(stack, due_moments, "_late_runs", make)
-    # The leader's planner also drops most overdue tasks, so raise its catch-up limit too.
+    # The leader's planner would still drop most overdue tasks, so raise its catch-up limit too.
     everything = dict.fromkeys(CatchUp, due_moments.CAUGHT_UP_MAX[CatchUp.ALL])
     replace(stack, schedule_planner, "CAUGHT_UP_MAX", lambda _original: everything)
 
 
-@planted("schedules-overlap", "`overlap` says whether tasks may overlap", profile=PROFILE)
+@planted(
+    "schedules-overlap",
+    "a schedule's tasks overlap only if its `overlap` option allows it",
+    profile=PROFILE,
+)
 def _schedules_overlap(stack: ExitStack) -> None:
     replace(stack, due_moments, "_take", lambda _original: due_moments._submit)
 

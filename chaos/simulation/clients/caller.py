@@ -12,7 +12,7 @@ from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
 
-PATIENCE_SECONDS = 7.0  # A caller's timeout; longer than the replica's own.
+PATIENCE_SECONDS = 7.0  # A caller's request timeout. It is longer than the replica's timeout.
 
 
 class Broken(Exception):
@@ -24,7 +24,10 @@ class NotServed(Exception):
 
 
 class Caller(ABC):
-    """A client process on its own host. It sends requests to *nodes*, a list that can change."""
+    """A client process on its own host.
+
+    It sends requests to the nodes in the list *nodes*, which may change during the run.
+    """
 
     def __init__(
         self,
@@ -85,7 +88,7 @@ class Caller(ABC):
     def _arrive(
         self, node: SimulatedNode, operation: Operation, answer: asyncio.Future[Any]
     ) -> None:
-        """Deliver the request to the node's host, if the network lets it pass."""
+        """Deliver the request, unless the link is blocked or the node's host has no power."""
         if self._network.is_cut(self.name, node.name) or not node.is_powered:
             return
         is_served = node.serve(

@@ -1,7 +1,7 @@
-"""Simulated clients: they submit and read through any node, and record each attempt.
+"""Simulated clients: they submit and read tasks through any node, and record each request.
 
-Like real clients, they repeat a request of unknown outcome on another node, with the same id.
-Workers (`worker.py`) and queue administrators (`queue_admin.py`) are clients, too.
+If the outcome of a request is unknown, they repeat it with the same id on a random node, as real
+clients do. Workers (`worker.py`) and queue administrators (`queue_admin.py`) are clients, too.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Client(Caller):
         self._tags = 0
 
     def knows(self, version: int) -> bool:
-        """Whether the cluster uses this version of the state machine's rules, or a later one."""
+        """Whether any running node's state machine has reached *version* or a later version."""
         return any(
             node.replica is not None and node.replica.machine.version >= version
             for node in self.nodes
@@ -75,7 +75,10 @@ class Client(Caller):
     async def write(
         self, make: Callable[[str], Command[Any]], *, node: SimulatedNode | None = None
     ) -> Attempt:
-        """Propose a command once; *make* builds it from a new tag."""
+        """Propose a command once.
+
+        *make* builds the command from a tag: a unique string that identifies this attempt.
+        """
         self._tags += 1
         tag = f"{self.name}/{self._tags}"
         command = make(tag)
@@ -86,9 +89,10 @@ class Client(Caller):
     async def write_until_known(
         self, make: Callable[[str], Command[Any]], *, node: SimulatedNode | None = None
     ) -> Attempt:
-        """Propose until the command has certainly taken effect, or REPEATS_MAX times.
+        """Propose a command until an attempt is acknowledged, at most REPEATS_MAX times.
 
-        Each attempt has a new tag. The first one goes to *node*, if given, later ones to any node.
+        Each attempt has a new tag. The first attempt goes to *node*, if given. Later attempts go to
+        random nodes.
         """
         for _ in range(REPEATS_MAX):
             attempt = await self.write(make, node=node)
@@ -142,13 +146,14 @@ class Submitter(Client):
     burst = 1
     payload_bytes = 16
     deadly = 0.0
-    is_limited = False  # Whether tasks have keys, tenants and limits, or are unique.
+    is_limited = False  # Whether tasks use flow control: keys, tenants, limits and uniqueness.
     _tasks = 0
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self._keys: list[Idempotency] = []  # The keys used so far.
-        self._submitted: list[NewTask] = []  # The latest tasks, to repeat some of them.
+        self._keys: list[Idempotency] = []  # The idempotency keys used so far.
+        # The latest tasks, kept so that some of them can be submitted again.
+        self._submitted: list[NewTask] = []
 
     async def run(self) -> None:
         while True:
@@ -195,7 +200,7 @@ class Submitter(Client):
         )
 
     def _flow_control(self) -> dict[str, Any]:
-        """Random options of flow control, often none."""
+        """Return random flow control options for a task. Often only the tenant is chosen."""
         roll = self.dice
         if roll.random() < 0.4:
             return {"tenant": roll.choice(TENANTS)}
@@ -223,7 +228,7 @@ class Submitter(Client):
 
 
 class Reader(Client):
-    """Counts tasks through random nodes."""
+    """A client that keeps asking random nodes for the task counts."""
 
     pause_seconds = 0.1
 
@@ -234,7 +239,7 @@ class Reader(Client):
 
 
 def tag_of(command: Command[Any]) -> str | None:
-    """The tag that a client put into *command*."""
+    """Return the string that identifies the client attempt that sent *command*, or None."""
     match command:
         case Submit((NewTask(extras=Extras(submitted_by=tag)), *_)):
             return tag

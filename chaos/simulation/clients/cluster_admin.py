@@ -1,7 +1,7 @@
-"""The operator: adds and removes members of the running cluster, and changes the leader.
+"""A simulated operator, who adds and removes cluster members and transfers leadership.
 
-It makes one membership change at a time, and repeats a change until its outcome is known. So at
-most one host is missing at a time, and no host is shut down while it is still a member.
+The operator makes one membership change at a time, and repeats a change until its outcome is known.
+So at most one host is missing at a time, and no host is shut down while it is still a member.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
 
 PATIENCE_SECONDS = 5.0  # Timeout of one request.
-LOOK_SECONDS = 0.05  # How often the operator looks for a new job.
+LOOK_SECONDS = 0.05  # How often the operator checks for a queued membership change.
 MEMBERS_MAX = 7
 
 Job = Callable[[], Awaitable[None]]
@@ -53,7 +53,7 @@ class Operator(Caller):
         self.is_busy = False  # A membership change is in progress.
 
     async def run(self) -> None:
-        """Run the jobs in order."""
+        """Run the queued membership changes (jobs) in order."""
         while not self._is_finishing:
             if self._jobs and self._cluster.is_formed:
                 self.is_busy = True
@@ -62,7 +62,7 @@ class Operator(Caller):
             await asyncio.sleep(LOOK_SECONDS)
 
     def pick(self) -> SimulatedNode:
-        """A random member, because a node that is not yet a member does not know the leader."""
+        """Choose a random member. A node that has not been added yet does not know the leader."""
         members = [node for node in self.nodes if node.name in self._cluster.members]
         return self.dice.choice(members or list(self.nodes))
 
@@ -81,7 +81,7 @@ class Operator(Caller):
         self._jobs.append(partial(self._replace, node))
 
     def change_leader(self, node: SimulatedNode | None) -> None:
-        """Request one leadership transfer to *node*, by default to the most up-to-date member."""
+        """Request one leadership transfer to *node*, or to the most up-to-date member if None."""
         name = None if node is None else node.name
         self.process.create_task(
             self._order("lead", name or "", lambda replica: replica.change_leader(name))

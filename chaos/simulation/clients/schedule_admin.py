@@ -19,7 +19,9 @@ from quorate.cluster.state_machine.schedules.commands import (
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 
 NAMES = ("cleanup", "invoices", "report")
-PAUSED_SECONDS = 11.0  # A schedule may leave out tasks that are more than ten seconds late.
+# How long a schedule stays paused. This is long enough for tasks to become more than ten seconds
+# late, so that the schedule may drop them.
+PAUSED_SECONDS = 11.0
 
 
 class ScheduleAdmin(Client):

@@ -25,13 +25,15 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.queries import WorkerLeases
 
-# How many tasks a worker prefetches beyond its slots. Only every other `Offer` asks for this.
+# How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
+# second `Offer` command (its request for tasks).
 AHEAD = 2
-DEPLOYED = 0.1  # The share of rounds in which a worker deploys a new version of its program.
+# The probability that a worker simulates a deployment of new code before it asks for tasks.
+DEPLOYED = 0.1
 
 
 class Worker(Client):
-    """Registers, runs the tasks leased to it, and registers again when it was declared lost."""
+    """Registers and runs the tasks leased to it. If it is declared lost, it registers again."""
 
     pause_seconds = 0.2
     slots = 3
@@ -64,7 +66,7 @@ class Worker(Client):
             leases = await self._leases(worker_id, offered)
             for lease in leases:
                 if lease.type == DEADLY:
-                    return  # The worker dies with all its tasks, and restarts.
+                    return  # The task kills the worker, which abandons all its tasks and restarts.
                 await self._finish(lease)
             heartbeat = await self._heartbeat(worker_id, leases, home)
             if _is_over(heartbeat):
@@ -76,7 +78,7 @@ class Worker(Client):
                 home = self.pick()  # The worker connects to another node.
 
     async def _set_options(self) -> None:
-        """Set the type options, as a worker does after its program was updated."""
+        """Set the options of the task types, as a worker does after a deployment."""
         options = tuple(TypeOptions(type_, self.dice.choice(QUEUES)) for type_ in TYPES)
         stated = options[self.dice.choice((0, 0, 0, 1)) :]
         await self.write_until_known(lambda _tag: SetTypeOptions(TYPES, stated))
@@ -104,7 +106,7 @@ class Worker(Client):
         await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         chance = self.dice.random()
         if chance < 0.1:
-            return  # The task is not reported; its lease expires.
+            return  # Report no result for the task, so that its lease expires.
         if chance < 0.2:
             await self.write(lambda _tag: Release(lease.task_id, lease.token))
         elif chance < 0.35:

@@ -1,1 +1,1 @@
-"""Faults of a simulated cluster: what they are, how they are drawn and injected."""
+"""Faults of a simulated cluster: their data type, random generation and injection."""

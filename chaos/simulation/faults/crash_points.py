@@ -1,4 +1,7 @@
-"""Kills simulated processes at named crash points, and counts how often each is reached."""
+"""Kills simulated processes at crash points, and counts how often each point is reached.
+
+A crash point is a named location in the product's code, marked by a call of `reach`.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,15 @@ from quorate import cluster
 from quorate.chaos.simulation.hosts.clock import Died, World
 from quorate.cluster import crash_points
 
-CRASH = "crash at "  # Prefix of the names under which crashes are counted.
+# In a run's statistics, a crash is counted as this prefix plus the name of its crash point.
+CRASH = "crash at "
 
 _CALL = re.compile(r'\breach\("([^"]+)"\)')
 
 
 @cache
 def points() -> tuple[str, ...]:
-    """The names of all crash points, sorted: the arguments of `reach` in the product's sources."""
+    """The sorted names of all crash points, found by searching the source for `reach` calls."""
     sources = Path(cluster.__file__).parent.rglob("*.py")
     return tuple(sorted({name for each in sources for name in _CALL.findall(each.read_text())}))
 

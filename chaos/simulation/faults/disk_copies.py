@@ -1,8 +1,8 @@
-"""Faults with copies of data directories: a copy is restored, or runs beside the original.
+"""Faults that restore an old copy of a data directory, or start a second node from a copy.
 
-The product detects an old copy only if the other nodes can report what they know. So each of these
-faults starts only if the cluster is healthy and no other fault is in progress. The profile that
-uses these faults has no others.
+The product detects an old copy only if the other nodes can report what they remember about that
+disk. So each of these faults starts only if the cluster is healthy and no other fault is in
+progress. The workload profile that uses these faults injects no other faults.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 SETTLED_SECONDS = 3.0  # The pause between two disk-copy faults.
-LATE_SECONDS = 1.0  # The node *away* is stopped this long before all nodes restart.
+# In `put_back_copy_and_restart`, the node *away* is stopped this long before the other nodes.
+LATE_SECONDS = 1.0
 # If a node's copy is started while the original is running, the copy must exit within this time.
 COPY_SECONDS = 5.0
 
@@ -25,9 +26,10 @@ COPY_SECONDS = 5.0
 def put_back_copy(
     cluster: Cluster, away: Argument, restored: Argument, age: Argument, seconds: Argument
 ) -> None:
-    """Copy the disk of *restored* when *away* stops, and put the copy back *age* seconds later.
+    """Stop the node *away*, and copy the disk of the node *restored*.
 
-    Both nodes start again together, *seconds* after the restore. The other nodes keep running.
+    After *age* seconds, stop *restored* and replace its disk with the copy. After another
+    *seconds*, start both nodes together. The other nodes keep running.
     """
     _put_back(cluster, (str(away), str(restored)), float(age), float(seconds), is_total=False)
 
@@ -40,12 +42,13 @@ def put_back_copy_and_restart(
     seconds: Argument,
     lateness: Argument,
 ) -> None:
-    """Like `put_back_copy`, but restart all nodes when the copy is put back.
+    """Like `put_back_copy`, but restart all nodes when the copy is restored.
 
-    The node *restored* also restarts once after its disk was copied. This matters because a killed
-    node forgets how long the other nodes' logs were, but remembers how often those nodes started.
-    The node *away* stops shortly before the others, so they may forget which entries it missed.
-    *away* and *restored* start first, and the other nodes start *lateness* seconds later.
+    The node *restored* also restarts once after its disk was copied. The other nodes can detect the
+    old copy by this restart: a killed node may forget how long its peers' logs were, but it
+    remembers how often its peers started. The node *away* stops only shortly before the other
+    nodes, so they may forget the entries that *away* missed. *away* and *restored* start first, and
+    the other nodes start *lateness* seconds later.
     """
     names = str(away), str(restored)
     _put_back(cluster, names, float(age), float(seconds), is_total=True, lateness=float(lateness))
@@ -86,7 +89,7 @@ def _put_back(
 
 
 def start_copy(cluster: Cluster, name: Argument) -> None:
-    """Start a copy of a running node's directory on another host."""
+    """Copy a running node's data directory to another host, and start a node from the copy."""
     if not _is_all_well(cluster, for_seconds=COPY_SECONDS + SETTLED_SECONDS):
         return
     original = cluster.named(str(name))
@@ -102,7 +105,7 @@ def start_copy(cluster: Cluster, name: Argument) -> None:
 def _check_stopped(cluster: Cluster, copy: SimulatedNode) -> None:
     if copy.is_up:
         cluster.judge.broken(
-            "a node that is started from a copy of a running node's disk stops",
+            "a node must exit if it starts from a copy of a running node's disk",
             f"{copy.name} still runs",
         )
 

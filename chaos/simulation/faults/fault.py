@@ -1,7 +1,7 @@
 """Faults as data: what happens, and when. A list of faults can be printed, shrunk and replayed.
 
-The end of a fault is a separate entry. A target is the name of a node, or `leader`: the node that
-leads at that time.
+The step that undoes a fault is a separate item in the list. A fault's target is either a node name
+or `leader`, which means the node that is the leader when the fault starts.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Fault generators: each yields one random fault, followed by the step that undoes it.
 
-A generator gets the time, the names of the nodes and a random generator. The plan decides which
-generators a run uses, and how often.
+A generator gets the fault's start time, the names of the nodes and a random number generator. The
+plan decides which generators a run uses, and how often.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def a_while(roll: Dice, longest: float = 6.0) -> float:
 
 
 def an_error(roll: Dice) -> float:
-    """An error of the wall clock in milliseconds: half a second, minutes, an hour or days."""
+    """A random wall clock error in ms: half a second, ten minutes, an hour or two days."""
     return roll.choice((-1, 1)) * roll.choice((500.0, 600e3, 3.6e6, 172.8e6))
 
 
@@ -97,7 +97,7 @@ def mute(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def bridge(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Cut the links between two halves of the nodes; one node still reaches both."""
+    """Split the nodes into two halves, except for one node that still reaches both halves."""
     yield Fault(at, "bridge", (target_of(names, roll),))
     yield Fault(at + a_while(roll, 8.0), "heal", ("bridge",))
 
@@ -182,7 +182,7 @@ def damage(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def crash(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Kill a node the next time that it reaches a crash point."""
+    """Kill nodes, or cut their power, when they reach randomly chosen crash points."""
     for _ in range(roll.randint(1, 3)):
         passes = roll.choice((1, 1, 2, 10, 100))
         how = roll.choice(("kill", "cut_power"))
@@ -191,7 +191,7 @@ def crash(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def crash_while_forming(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Like `crash`, but also crash nodes while the cluster forms on empty disks."""
+    """Like `crash`, but also crash nodes at the start of the run, while the cluster forms."""
     for fault in crash(0.0, names, roll):
         yield fault
     for fault in crash(at, names, roll):
@@ -217,8 +217,8 @@ def change_leader(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
         at += a_while(roll, 1.0)
 
 
-# A membership change needs the disks of all other members, so a plan has either membership changes
-# or lost disks, never both.
+# A membership change can finish only if the disks of all other members are intact. So a plan has
+# either membership changes or lost disks, never both.
 CHANGES = (add, remove, replace)
 LOSSES = (wipe, damage)
 

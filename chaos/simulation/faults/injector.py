@@ -1,4 +1,4 @@
-"""Injects faults into a simulated cluster: one function for each kind."""
+"""Injects faults into a simulated cluster: one function for each kind of fault."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ def crash(
 ) -> None:
     """Kill the node at a crash point, or cut its power, and restart it after *seconds*.
 
-    The node dies when it reaches the point for the *count*-th time, counted across restarts.
+    The node dies when it reaches the point for the *count*-th time. A restart does not reset this
+    count.
     """
     node = cluster.named(str(name))
     end = {"kill": node.kill, "cut_power": node.cut_power}[str(how)]
@@ -102,7 +103,7 @@ def bridge(cluster: Cluster, name: Argument) -> None:
 
 
 def ring(cluster: Cluster) -> None:
-    """Each node reaches only its two neighbours."""
+    """Arrange the nodes in a ring, and cut links so that each reaches only its two neighbours."""
     count = len(cluster.nodes)
     cut = [
         (a.name, b.name)
@@ -218,7 +219,10 @@ def wipe(cluster: Cluster, name: Argument) -> None:
 
 
 def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
-    """Shift one node's wall clock. If another node's clock is wrong, correct that one instead."""
+    """Set the error of one node's wall clock.
+
+    If another node's clock is already wrong, correct that clock instead and change nothing else.
+    """
     node = cluster.named(str(name))
     wrong = [other for other in cluster.nodes if other.host.skew_ms and other is not node]
     for other in wrong:
@@ -228,7 +232,7 @@ def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
 
 
 def skew_all(cluster: Cluster, milliseconds: Argument) -> None:
-    """Shift every wall clock by the same time, or correct them all."""
+    """Give every wall clock the same error. An error of 0 corrects them all."""
     cluster.judge.were_clocks_wrong = True
     for node in cluster.nodes:
         node.host.skew_ms = int(milliseconds)

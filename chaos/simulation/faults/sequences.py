@@ -1,4 +1,4 @@
-"""Fault sequences for workload profiles: event sequences that random faults rarely produce."""
+"""Scripted fault sequences for workload profiles. Random faults rarely cause these situations."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from quorate.chaos.simulation.hosts.clock import Dice
 def late_echo(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """A deposed leader leads again, and then gets delayed replies to messages of its earlier term.
 
-    All followers but one lose their connections to the leader. They elect another leader, and soon
-    the first leader again. The remaining follower notices neither election, and its replies are
-    delayed.
+    All followers but one lose their connections to the leader. They elect another leader, which
+    soon transfers leadership back to the first leader. The remaining follower notices neither
+    election, and its replies are delayed.
     """
     leader, follower = roll.sample(names, 2)
     others = [name for name in names if name not in (leader, follower)]
@@ -34,8 +34,9 @@ def late_echo(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 def late_vote(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """A late vote from an earlier election reaches a node that is standing for election again.
 
-    The leader asks the candidate to take over, but this request is delayed. When the candidate gets
-    it, the leader has stopped waiting and has committed more entries.
+    The second election starts because the leader asks this node to take over. That request is
+    delayed, so by the time it arrives, the leader has given up the transfer and has committed more
+    entries.
     """
     candidate, leader, voter = roll.sample(names, 3)
     yield Fault(at, "change_leader", (leader,))
@@ -68,7 +69,10 @@ def begin_anew(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def stand_in_vain(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """A node that is asked to lead dies before it requests votes, and returns in a later term."""
+    """The target of a leadership transfer dies before it requests votes.
+
+    It has already raised its term, so it restarts with a later term than the other nodes.
+    """
     leader, heir = roll.sample(names, 2)
     yield Fault(at, "change_leader", (leader,))
     at += 0.5
@@ -103,9 +107,12 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """Figure 8 of the Raft paper: an old term's entry can be lost even if a majority has it.
 
     Two leaders die, each with an entry that no other node has. The first leader returns, leads
-    again, and sends its entry to its only follower. Both die before they have an entry of the new
-    term. The second leader restarts before the first, and has an entry of a later term at the same
-    index. A node that starts while another node is down waits for that node for a second.
+    again, and sends its entry to its only follower. Both nodes die before that follower has stored
+    an entry of the new term. The second leader restarts before the first, and has an entry of a
+    later term at the same index.
+
+    Startup affects the timing of these faults: if a node starts while another node is down, it
+    waits a second for that node before it votes or replicates.
     """
     first, *others = roll.sample(names, 3)
     # Of these two nodes, the one whose name sorts first is the first to stand for election.
@@ -113,8 +120,9 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at, "change_leader", (first,))
     at += roll.uniform(0.3, 0.6)
     back = roll.uniform(0.4, 0.6)
-    # A leader sends an entry before writing it to its own disk. To keep the entry from the other
-    # nodes, isolate the leader before it dies. They notice its death once the network is healed.
+    # A leader sends an entry before writing it to its own disk. The other nodes must not receive
+    # the entry, so isolate the leader before it dies. The other nodes notice the crash once the
+    # network is healed.
     yield Fault(at, "isolate", (first,))
     yield Fault(at + 0.03, "crash", (first, "driver.after_durable", 1, back, "kill"))
     at += 0.25
@@ -122,8 +130,8 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     for other in others:
         yield Fault(at + 0.01, "reset", (first, other))
     yield Fault(at + 0.02, "crash", (second, "driver.after_durable", 2, 3.0, "kill"))
-    # The follower's first disk write has its vote, and the second has the entry. The third would
-    # have the new term.
+    # Kill the follower just before its third disk write. The first write stores its vote, and the
+    # second stores the old entry. The third would store the entry of the new term.
     yield Fault(at + 0.15, "crash", (follower, "driver.before_generation", 3, 1.0, "kill"))
     yield Fault(at + 0.15, "crash", (first, "engine.after_apply", 1, 4.0, "kill"))
 
@@ -131,9 +139,9 @@ def figure_eight(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 def fall_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """A leader dies while its snapshot is newer than its follower's. The third node is isolated.
 
-    The leader restarts first, because a restarted node takes its next snapshot sooner. The follower
-    dies before the leader, so it lacks the leader's last entries. After its restart, the
-    follower does not know how much of its log is committed.
+    The sequence begins by restarting the leader, because a restarted node takes its next snapshot
+    sooner. Later the follower is killed just before the leader, so the follower lacks the leader's
+    last entries. After its restart, the follower does not know how much of its log is committed.
     """
     leader, follower, behind, *_ = roll.sample(names, len(names))
     yield Fault(at, "kill", (leader,))
@@ -153,7 +161,7 @@ def fall_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def strand(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """An isolated leader appends entries while the others restart with short logs."""
+    """An isolated leader appends entries while the other nodes restart with short logs."""
     leader = roll.choice(names)
     yield Fault(at, "change_leader", (leader,))
     at += roll.uniform(0.1, 0.4)
@@ -181,13 +189,14 @@ def lose_cache(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     leader, victim, behind, *_ = roll.sample(names, len(names))
     yield Fault(at, "change_leader", (leader,))
     at += 0.4
-    # Only `leader` and `behind` lose contact. `victim` stays connected to both.
+    # Cut only the link between the nodes `leader` and `behind`. The node `victim` stays connected
+    # to both.
     for direction in ((leader, behind), (behind, leader)):
         yield Fault(at, "cut", direction)
     yield Fault(at, "crash", (victim, "storage.before_sync", 1, 0.05, "kill"))
     at += roll.uniform(0.2, 0.5)
     yield Fault(at, "crash", (victim, "storage.before_sync", 1, 0.3, "cut_power"))
-    # If the leader still ran, it would send the lost entries to the victim again.
+    # Kill the leader, because it would otherwise resend the entries that `victim` has lost.
     yield Fault(at + 0.15, "kill", (leader,))
     yield Fault(at + roll.uniform(0.6, 1.0), "heal", ("cut",))
     yield Fault(at + 2.0, "start_all")
@@ -196,7 +205,8 @@ def lose_cache(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 def vote_again(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """A new leader dies before it sends anything; its voters restart and are asked to vote again.
 
-    That request comes from the previous leader, which does not know the new leader's term.
+    The second vote request comes from the previous leader, which does not know the new leader's
+    term.
     """
     leader, *others = roll.sample(names, 3)
     yield Fault(at, "change_leader", (leader,))
@@ -211,7 +221,7 @@ def vote_again(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def rot(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """One disk, always the same, corrupts acknowledged entries while another node is behind."""
+    """Corrupt acknowledged entries on the last node's disk while another node lags behind."""
     behind = roll.choice(names[:-1])
     yield Fault(at, "isolate", (behind,))
     at += roll.uniform(0.1, 1.0)
@@ -222,10 +232,11 @@ def rot(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """A node with a wrong wall clock leads for a moment; then all nodes may be down for a while."""
+    """A node with a wrong wall clock briefly leads. Sometimes all nodes are then killed."""
     one, other = roll.sample(names, 2)
     yield Fault(0.0, "skew", (one, an_error(roll)))  # This clock is wrong from the first entry on.
-    # While the clock of `one` is wrong, `skew` corrects that clock and leaves `other` alone.
+    # This step ends the previous clock error. If another node's clock is wrong, `skew` corrects
+    # that clock instead of changing the clock of `other`.
     yield Fault(at - 1.0, "skew", (other, 0.0))
     yield Fault(at, "skew", (other, an_error(roll)))
     yield Fault(at, "change_leader", (other,))

@@ -1,1 +1,1 @@
-"""Simulated hosts: clock, event loop, disk, network, and the real replica on them."""
+"""Simulated hosts (clock, event loop, disk, network) that run the product's real replica code."""

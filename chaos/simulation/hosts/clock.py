@@ -4,9 +4,10 @@ All future events are in one heap, ordered by time. An event belongs to a proces
 `SimulatedLoop`) or to the simulation itself. Events of a dead process never run; events of
 a paused process run when it resumes. Times are seconds since the start.
 
-Simulation code takes random numbers only from `dice`, and never reads the real clock. Each purpose
-has its own random generator. So if shrinking leaves out a fault, for example, the random numbers
-for all other purposes stay the same.
+Simulation code takes random numbers only from generators that `dice` creates, and never reads the
+real clock. Each component, such as the network or a disk, has its own generator. So if a fault is
+removed to shrink a failing plan, the components that it did not affect get the same random numbers
+as before.
 """
 
 from __future__ import annotations
@@ -27,11 +28,14 @@ Dice = random.Random
 
 
 def dice(seed: int, purpose: str) -> Dice:
-    """A random generator for *purpose*. A seed gives the same numbers in every process."""
-    return random.Random(f"{seed}/{purpose}")  # A string is hashed by SHA-512, not by hash().
+    """A random generator for *purpose*. The same seed gives the same numbers in every process."""
+    # `Random` hashes a string seed with SHA-512, not with `hash()`, which differs between
+    # processes.
+    return random.Random(f"{seed}/{purpose}")
 
 
-# Each reading advances the clock. Otherwise a loop that waits for the clock would never end.
+# Each read of the clock advances it by this much. Otherwise a loop that polls the clock would never
+# end.
 READ_SECONDS = 1e-5
 
 
@@ -90,22 +94,22 @@ class World:
         self._hash = blake2b(digest_size=16)
 
     def at(self, when: float, call: Callable[..., object], *given: Any) -> Event:
-        """Schedule *call* for the simulation itself at the time *when*."""
+        """Schedule *call* at the time *when*. It belongs to no process, so it always runs."""
         event = Event(None, call, given, None)
         self.push(when, event)
         return event
 
     def after(self, seconds: float, call: Callable[..., object], *given: Any) -> Event:
-        """Schedule *call* for the simulation itself in *seconds*."""
+        """Like `at`, but schedule *call* for *seconds* from now."""
         return self.at(self.now + seconds, call, *given)
 
     def push(self, when: float, event: Event) -> None:
-        """Add *event*; events of the same time run in the order in which they were added."""
+        """Add *event*. Events that are due at the same time run in the order they were added."""
         self._count += 1
         heappush(self._heap, (when, self._count, event))
 
     def read_clock(self) -> float:
-        """Return the time, and advance it by READ_SECONDS."""
+        """Advance the clock by READ_SECONDS, and return the new time."""
         self.now += READ_SECONDS
         return self.now
 
@@ -148,7 +152,7 @@ class World:
                     else:
                         event.scope.run(call, *event.given)
                 except Died:
-                    continue  # Raised in a callback of a killed process.
+                    continue  # The process was killed while this callback ran.
                 except Exception as error:  # noqa: BLE001 - reported by the loop's handler.
                     process.call_exception_handler(
                         {"message": f"exception in {call!r}", "exception": error}

@@ -1,6 +1,6 @@
 """A simulated cluster: its hosts, the faults injected into them, and how they are healed.
 
-The checks are in the modules of `invariants`.
+This module checks nothing: the checks are in the package `invariants`.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ class Cluster:
         # For each kind of fault, the (source, target) links that it blocks.
         self._cuts: dict[str, set[Direction]] = {}
         self._is_healed = False
-        self.is_busy_until = 0.0  # When the current fault of `disk_copies.py` ends.
+        # No new disk-copy fault (`disk_copies.py`) may start before this time.
+        self.is_busy_until = 0.0
 
     def _host(self, name: str) -> NodeHost:
         seed = self.plan.seed
@@ -112,7 +113,7 @@ class Cluster:
 
     @property
     def living(self) -> list[SimulatedNode]:
-        """The members whose disks allow them to start."""
+        """The members, except those that refuse to start because their disk is damaged."""
         members = self.members
         return [node for node in self.nodes if node.name in members and not node.refuses_to_start]
 
@@ -126,11 +127,11 @@ class Cluster:
 
     @property
     def is_formed(self) -> bool:
-        """Whether the cluster is formed; until then it needs every member, not just a majority."""
+        """Whether the cluster has formed. Forming needs every member, not just a majority."""
         return self.judge.members.names is not None
 
     def enlist(self) -> SimulatedNode:
-        """Start a new node that knows the current members and is ready to be added as one."""
+        """Start a new node that knows the current members but is not a member yet."""
         name = self._next_name()
         node = self._node(name, [*sorted(self.members), name])
         self.nodes.append(node)
@@ -139,7 +140,7 @@ class Cluster:
         return node
 
     def clone(self, node: SimulatedNode, name: str) -> SimulatedNode:
-        """A new host that uses the identity of *node*; it is not added to the cluster's nodes."""
+        """Create a node with the id of *node* on a new host, without adding it to `nodes`."""
         return self._node(name, sorted(self.members), node_id=node.name)
 
     def retire(self, node: SimulatedNode) -> None:

@@ -2,9 +2,9 @@
 
 Each file has a durable part, followed by data that is only in the page cache. A killed process
 loses nothing that it had written. A power cut keeps a random part of the unsynced data: nothing,
-everything, or the data up to a random byte. The file may also keep its full length, with zeros from
-some byte on, because a file system may extend a file before it writes the blocks. The disk passes
-the same crash points as the real storage.
+everything, or the data up to a random byte. The lost data may also be replaced by zeros instead of
+being cut off, because a file system may extend a file before it writes the blocks. The simulated
+disk has the same crash points as the real storage.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ Files = dict[str, bytes]
 
 
 class File:
-    """The content of a file. Only its end can be unsynced, because a rewrite makes a new file."""
+    """The content of a file.
+
+    Only the end of a file can be unsynced, because files are appended to or replaced as a whole.
+    """
 
     __slots__ = ("content", "durable_bytes")
 
@@ -45,7 +48,8 @@ class Disk:
         self.sync_seconds = sync_seconds
         self.damage: list[str] = []  # Injected damage that may make the product refuse to start.
         self._dice = dice
-        self._calls_left: int | None = None  # How many calls succeed before the process dies.
+        # How many more disk calls succeed before the process dies.
+        self._calls_left: int | None = None
 
     def work_seconds(self) -> float:
         """The duration of the next disk operation."""
@@ -55,7 +59,7 @@ class Disk:
     # Crashes.
 
     def interrupt(self, work: Callable[[], object]) -> None:
-        """Do a random part of *work*, which was in progress when its process died."""
+        """Run a random part of *work*, a disk write that was in progress when its process died."""
         if self._dice.random() < 0.3:
             return  # The work had not started.
         self._calls_left = self._dice.randrange(2)
@@ -89,7 +93,7 @@ class Disk:
         self.files.clear()
 
     def copy(self) -> Files:
-        """All written data, like a snapshot of the volume."""
+        """Return a copy of all files, synced or not, like a snapshot of the volume."""
         return {name: bytes(file.content) for name, file in self.files.items()}
 
     def put_back(self, files: Files) -> None:
@@ -97,7 +101,7 @@ class Disk:
         self.files = {name: File(content) for name, content in files.items()}
 
     def flip_bit(self) -> str | None:
-        """Flip one random bit; return where, or None if the disk is empty."""
+        """Flip one random bit and describe its location. Return None if the disk is empty."""
         names = [name for name, file in sorted(self.files.items()) if file.content]
         if not names:
             return None
@@ -164,7 +168,7 @@ class Disk:
 
     @contextmanager
     def _may_die(self) -> Iterator[None]:
-        """Raise Died instead of running the body, if the process dies at this call."""
+        """Raise `Died` instead of running the `with` block, if the process dies at this call."""
         if self.is_abandoned:
             raise Died
         if self._calls_left is not None:
@@ -175,7 +179,7 @@ class Disk:
 
 
 class SimulatedStorage:
-    """The disk as one process uses it (cluster.raft.storage.Storage)."""
+    """One process's access to the disk. Implements `cluster.raft.storage.Storage`."""
 
     def __init__(self, disk: Disk, host: str) -> None:
         self._disk = disk
@@ -210,7 +214,7 @@ class SimulatedStorage:
         return f"{self._host}:{name}"
 
     def close(self) -> None:
-        """Do nothing: the simulation itself runs only one process per host."""
+        """Do nothing. No lock needs releasing, because a simulated host has only one process."""
 
 
 class _Appender:

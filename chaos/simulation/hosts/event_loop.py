@@ -1,11 +1,12 @@
 """An asyncio event loop for one simulated process. All loops of a simulation share its clock.
 
 A killed process's loop simply never runs again: no task is cancelled and no `finally` block runs,
-as with SIGKILL. If the process is killed while its own code runs, the exception `Died` ends this
-code. By then, the sockets and the disk of the process accept no more data.
+as with SIGKILL. If the process is killed while its own code runs, the exception `Died` is raised to
+abort that code. The process's sockets and disk are disabled first, so cleanup code cannot write to
+them.
 
-Work for an executor runs at one point of virtual time, after a delay. If the process is killed
-during this delay, the work is never done.
+A call submitted to an executor runs after a delay, and itself takes no virtual time. If the process
+is killed during this delay, the loop never runs the call.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Sockets(Protocol):
 class SimulatedLoop:
     """The event loop of one process on *host*.
 
-    It has only those methods of `AbstractEventLoop` that the product uses.
+    It implements only those methods of `AbstractEventLoop` that the product uses.
     """
 
     def __init__(
@@ -70,13 +71,15 @@ class SimulatedLoop:
         self.is_dead = False
         # The calls that are currently running in an executor.
         self.working: dict[Event, Callable[..., object]] = {}
-        # When each executor becomes free. The keys are `id(executor)`, so they differ between runs.
+        # When each executor becomes free. The keys are `id(executor)` and differ between runs, so
+        # nothing may depend on their values.
         self._busy_until: dict[int, float] = {}
         self._sockets = sockets
         self._work_seconds = work_seconds
         self._on_error = on_error
         self._postponed: list[Event] = []
-        # Tasks of a dead process are kept: their `finally` blocks would run if they were collected.
+        # Keep references to tasks, even after the process has died. Otherwise the garbage collector
+        # would run their `finally` blocks.
         self._tasks: list[asyncio.Task[Any]] = []
         world.processes.append(self)
 
@@ -99,7 +102,7 @@ class SimulatedLoop:
         self.can_run = False
 
     def resume(self) -> None:
-        """Continue the process. Like a real one, it handles received data before due timers."""
+        """Continue the process. Like a real event loop, it handles received data before timers."""
         if self.is_dead or self.can_run:
             return
         self.can_run = True
@@ -108,7 +111,7 @@ class SimulatedLoop:
             self.world.push(self.world.now, event)
 
     def postpone(self, event: Event) -> None:
-        """Keep an event that is due while the process is paused; drop it if the process is dead."""
+        """Save a due event until the paused process resumes. If the process is dead, drop it."""
         if not self.is_dead:
             self._postponed.append(event)
 
@@ -169,8 +172,8 @@ class SimulatedLoop:
     def sweep_tasks(self) -> None:
         """Drop finished tasks, and report exceptions that nobody retrieved.
 
-        asyncio reports such an exception when the task is garbage-collected, but this loop keeps
-        its tasks.
+        asyncio reports such an exception when the task is garbage-collected, but that does not
+        happen while this loop holds a reference to the task.
         """
         done = [task for task in self._tasks if task.done()]
         self._tasks = [task for task in self._tasks if not task.done()]

@@ -1,4 +1,7 @@
-"""A simulated host: its disk, its wall clock and its random generator (cluster.host.Host)."""
+"""A simulated host with a disk, a wall clock and a random generator.
+
+It implements `cluster.host.Host`.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,9 @@ class SimulatedHost:
     def __init__(self, world: World, name: str, dice: Dice, disk: Disk) -> None:
         self.name = name
         self.disk = disk
-        self.sync_seconds = Distribution()  # Always empty: nothing measures this disk.
+        # The histogram of sync times stays empty, because syncs of a simulated disk are not
+        # measured.
+        self.sync_seconds = Distribution()
         self.skew_ms = 0  # The error of the wall clock.
         self._world = world
         self._dice = dice
@@ -39,7 +44,7 @@ class SimulatedHost:
     async def save(
         self, storage: Storage, name: str, frames: Callable[[], Iterable[bytes]]
     ) -> None:
-        """Capture the state now, as a forked child does, then write it in small portions."""
+        """Save a snapshot: capture the state now, as a fork would, then write it frame by frame."""
         draft = storage.open_draft()
         for frame in list(frames()):
             await asyncio.sleep(self.disk.work_seconds())
@@ -61,7 +66,7 @@ class SimulatedHost:
 
 
 class NoThread(Executor):
-    """Replaces the log's thread: the simulated loop decides when the thread's work runs."""
+    """A stand-in for the log writer thread. The simulated event loop runs that thread's work."""
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         raise AssertionError(f"{fn} must be submitted through the event loop: {args} {kwargs}")

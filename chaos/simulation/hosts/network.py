@@ -1,9 +1,9 @@
 """Connections between simulated hosts, with the faults of real connections.
 
-A connection is two first-in-first-out streams of bytes. TCP retransmits data that was sent in a
-blocked direction. So this data arrives some time after the heal, unless the connection has broken
-by then. A broken connection loses the data in flight. Within a connection nothing is duplicated or
-reordered, because TCP prevents that too.
+A connection is two first-in-first-out streams of bytes. Data that is sent over a blocked link is
+not lost, because TCP would retransmit it. It arrives some time after the link is unblocked, unless
+the connection has broken by then. A broken connection loses the data in flight. Within a connection
+nothing is duplicated or reordered, because TCP prevents that.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Link(NamedTuple):
 
 
 class Listener:
-    """A listening port, in the role of an `asyncio.Server`."""
+    """A listening port. It stands in for an `asyncio.Server`."""
 
     def __init__(
         self, network: Network, process: SimulatedLoop, factory: Callable[[], Any], port: int
@@ -102,7 +102,7 @@ class Network:
         address: tuple[str, int],
         answered: asyncio.Future[End],
     ) -> None:
-        """Deliver the connection request, if the network lets it pass."""
+        """Deliver the connection request, unless the link is blocked or the host has no power."""
         host, port = address
         pair = (process.host, host)
         if host in self.silent or pair in self.cuts or pair[::-1] in self.cuts:
@@ -184,7 +184,7 @@ class Network:
         self.silent.add(host)
 
     def power_restored(self, host: str) -> None:
-        """Reconnect a restarted host; peers on its old connections are notified."""
+        """Reconnect a host after a power cut, and reset the connections that it had before."""
         self.silent.discard(host)
         for end in self._ends_of(host):
             end.fall()

@@ -1,4 +1,7 @@
-"""A simulated node: the real replica, in a process that can be killed, on a host that persists."""
+"""A simulated node: the product's real replica, in a process that can be killed.
+
+The node's host and disk outlive the process.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ class Witness(Protocol):
     """Observes the nodes of a simulation."""
 
     def started(self, node: SimulatedNode) -> None:
-        """The replica of *node* has recovered and joined."""
+        """The replica of *node* has recovered its state from disk and has started."""
 
     def applied(
         self, node: SimulatedNode, index: int, term: int, command: bytes | None, state_hash: bytes
@@ -53,7 +56,7 @@ class Witness(Protocol):
 
 
 class WatchedReplica(Replica):
-    """The product's replica, which also reports each step to a witness."""
+    """The product's replica, extended to report each tick and applied entry to a `Witness`."""
 
     node: SimulatedNode
 
@@ -88,7 +91,7 @@ class NodeHost(SimulatedHost):
 
 
 class SimulatedNode:
-    """One member, with at most one process at a time."""
+    """One cluster member. It has at most one running process at a time."""
 
     def __init__(
         self,
@@ -144,7 +147,7 @@ class SimulatedNode:
     # Process control.
 
     def start(self) -> None:
-        """Start a new process; do nothing if one runs or the disk is damaged."""
+        """Start a new process, unless the node is already running or its disk is damaged."""
         if self.is_up or self.refuses_to_start:
             return
         if not self.is_powered:
@@ -162,7 +165,7 @@ class SimulatedNode:
         self.process.start(self._main())
 
     def renew(self) -> None:
-        """Start the node. Wipe a damaged disk first, as the node's error message advises."""
+        """Start the node. If its disk is damaged, wipe it first, as the error message advises."""
         if self.refuses_to_start:
             self.refuses_to_start = None
             self.host.disk.wipe()
@@ -232,7 +235,8 @@ class SimulatedNode:
     ) -> bool:
         """Run *operation* in this node's process; return False if the node does not listen.
 
-        Exactly one of *answered* and *broken* is called, unless the host loses power.
+        *answered* is called with the outcome, or *broken* is called if the process dies first. If
+        the host loses power, neither callback is called.
         """
         if self.process is None or self.replica is None:
             return False

@@ -1,7 +1,7 @@
 """A simulated connection: its two streams and its two ends.
 
-A stream delivers in order. A blocked network holds the data; a broken connection loses the last
-part of the data in flight, never something in the middle.
+A stream delivers in order. While the link is blocked, the data is delayed. If the connection
+breaks, the last part of the data in flight is lost, but never a part in the middle.
 """
 
 from __future__ import annotations
@@ -55,14 +55,15 @@ class Stream:
     def __init__(self, network: Network, source: str, target: str) -> None:
         self.source = source
         self.target = target
-        self.receiver: End  # The connection sets this field.
+        self.receiver: End  # `Connection.__init__` sets this field.
         self._network = network
         self._label = f"{source}>{target}".encode()
         self._last_at = 0.0
         self._held: list[tuple[Item, int, float]] = []
         self._sent = 0
         self._arrived = 0
-        self._limit: int | None = None  # Items with a higher number are lost.
+        # Set when the connection breaks: items with a higher sequence number are lost.
+        self._limit: int | None = None
         self._bytes = 0  # The number of bytes in flight.
 
     @property
@@ -129,7 +130,7 @@ class Stream:
 
 
 class End(asyncio.Transport):
-    """One end of a connection, as a protocol uses it."""
+    """One end of a connection: the transport that an asyncio protocol uses."""
 
     def __init__(self, process: SimulatedLoop, outgoing: Stream) -> None:
         super().__init__()
@@ -141,7 +142,7 @@ class End(asyncio.Transport):
         self._unread: list[Item] = []
 
     def begin(self, protocol: Any) -> None:
-        """Give the connection to *protocol*."""
+        """Attach *protocol* to this end, and tell it that the connection is open."""
         self.protocol = protocol
         protocol.connection_made(self)
 

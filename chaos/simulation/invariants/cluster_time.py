@@ -1,9 +1,10 @@
-"""Checks that dates and delays are correct, even if a minority of the clocks is wrong.
+"""Checks that dates and delays are correct, even if a minority of the nodes has wrong clocks.
 
-The state machine's date must never be ahead of the real date, and delays must never end early. At
-the end of the run the date must be correct, even if there was no leader for some time. While the
-clocks of a majority are wrong, the cluster cannot know the correct time. After such a period, only
-the date at the end of the run is checked.
+The date is the state machine's wall time plus its calendar offset. It must never be ahead of the
+real (simulated) time, and delays must never end early. At the end of the run the date must be
+correct, even if there was no leader for some time. While the clocks of a majority are wrong, the
+cluster cannot know the correct time. After such a period, only the date at the end of the run is
+checked.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Timekeeping:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
-        self._base: Moment | None = None  # The first entry with a correct date.
+        self._base: Moment | None = None  # When the first entry with a correct date was applied.
         self._was_unknowable = False
         # The time since which a majority of the clocks has been correct.
         self._is_known_since_ms: int | None = None

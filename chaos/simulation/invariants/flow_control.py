@@ -1,7 +1,7 @@
-"""Checks limits, keys and unique tasks against the log's events, using simple lists and scans.
+"""Checks that the events of the log respect limits, ordering keys and task uniqueness.
 
-It knows the options of each task, and the limits and queue settings that operators made. It is
-independent of the state machine's own scheduling structures (`Gate` objects and sub-queues).
+The checker tracks the options of each task, the limits and the queue settings. It uses only simple
+lists and scans, so it does not depend on the data structures of the state machine's scheduler.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.flow_control.records import (
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Kind, Unique
 
-Finding = tuple[str, str]  # The rule, and what violated it.
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
@@ -47,8 +47,8 @@ class _Submitted(NamedTuple):
 class _Share(NamedTuple):
     """How many units of a limit a task uses, and how many the limit allows."""
 
-    # Identifies the limit by its kind (`queue`, `tenant` or `limit`) and its name. If each tenant
-    # is limited separately, the tenant is included too.
+    # Identifies the limit by its kind (`queue`, `tenant` or `limit`) and its name. If the limit
+    # applies to each tenant separately, the tuple also includes the tenant.
     limit: tuple[str | None, ...]
     units: int
     concurrency: int | None
@@ -56,25 +56,26 @@ class _Share(NamedTuple):
 
 
 class FlowPromises:
-    """Tracks all tasks that have not been removed."""
+    """Tracks every task until it is removed, and checks each submission and each start."""
 
     def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine  # The caller applies the log to this machine.
+        self._machine = machine  # The caller applies the log entries to this state machine.
         self._tasks: dict[str, _Submitted] = {}
         # For each queue and key, the tasks that are due and unfinished, in order.
         self._lines: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._running: dict[str, _Submitted] = {}
         # The ids of unfinished unique tasks, grouped by queue and digest.
         self._unfinished: defaultdict[tuple[str, bytes], list[str]] = defaultdict(list)
-        # For tasks that are unique for a period: the last submission time, by queue and digest.
+        # When a task was last submitted, by queue and digest. Only for tasks that must be unique
+        # within a time period.
         self._recent: dict[tuple[str, bytes], int] = {}
-        # When tasks started, for each limit with a rate.
+        # For each rate limit, the times at which its tasks started.
         self._starts: defaultdict[tuple[str | None, ...], list[int]] = defaultdict(list)
         self._limits: dict[str, LimitSettings] = {}
         self._queues: dict[str, QueueSettings] = {}
 
     def follow(self, machine: StateMachine) -> None:
-        """Continue with a copy of the state machine."""
+        """Switch to *machine*, which is a copy of the state machine that was checked so far."""
         self._machine = machine
 
     def after(self, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
@@ -105,7 +106,7 @@ class FlowPromises:
         if event.kind == "submitted":
             task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
             if task is None:
-                return  # The entry that submitted the task also removed it.
+                return  # The task was submitted and removed by the same log entry.
             extras = task.extras or NO_EXTRAS
             new = _Submitted(task.id, task.kind.plain, extras.key, extras.unique)
             self._tasks[task.id] = new
@@ -139,7 +140,7 @@ class FlowPromises:
             del self._tasks[task.id]
 
     def _check_unique(self, new: _Submitted) -> Iterator[Finding]:
-        """Check that no equal task existed when this task was submitted."""
+        """If the task *new* must be unique, check that no duplicate existed at its submission."""
         unique = new.unique
         if unique is None:
             return
@@ -206,7 +207,10 @@ class FlowPromises:
         )
 
     def may_start(self, task_id: str) -> bool:
-        """Whether a waiting task could start if a worker were free. Rates are not considered."""
+        """Whether a waiting task could certainly start if a worker were free.
+
+        The answer is always False for a task that is subject to a rate limit.
+        """
         task = self._tasks[task_id]
         if task.key is not None and self._lines[task.kind.queue, task.key][0] != task_id:
             return False

@@ -1,7 +1,8 @@
 """Checks a finished run: compares the clients' history with the merged log of all nodes.
 
 The applied log is replayed on a separate state machine, so that every answer to a client can be
-compared with the correct one. These functions depend only on the recorded data.
+compared with the correct one. The functions in this module use only the recorded data, not the
+running simulation.
 """
 
 from __future__ import annotations
@@ -26,19 +27,23 @@ from quorate.cluster.state_machine.machine import StateMachine
 class Replayed(NamedTuple):
     """The results of replaying the merged log."""
 
-    positions: Mapping[str, list[int]]  # Tag -> the indexes of the entries that contain it.
+    # For each tag (the id of a client's write attempt), the indexes of the entries that contain it.
+    positions: Mapping[str, list[int]]
     replies: Mapping[str, Any]  # For each tag, the reply to the first command with that tag.
     events: Sequence[Event]
     # The correct answer to each read, keyed by its position in the list of reads.
     answers: Mapping[int, Any]
     machine: StateMachine
     accepted: Sequence[AcceptedOutcome]
-    answered: Mapping[int, Answered]  # By index: the entry's commands with their replies.
+    answered: Mapping[int, Answered]  # For each log index, the entry's commands with their replies.
     broken: Sequence[Finding]  # Violations found during the replay.
 
 
 class AcceptedOutcome(NamedTuple):
-    """An accepted `Complete` or `Fail`, with the task's newest lease tokens at that time."""
+    """An accepted `Complete` or `Fail` command, and the lease tokens that were valid for it.
+
+    `newest` holds the task's newest token before the command's log entry, and after it.
+    """
 
     command: Complete | Fail
     newest: tuple[int, ...]
@@ -47,7 +52,7 @@ class AcceptedOutcome(NamedTuple):
 def judge_history(
     ledger: Mapping[int, Applied], attempts: Sequence[Attempt], *, seconds: float
 ) -> list[Finding]:
-    """Return all contradictions between the history and the log of a run of *seconds*."""
+    """Return all contradictions between the history and the log. The run lasted *seconds*."""
     holes = [
         index
         for index in range(min(ledger, default=1), max(ledger, default=0))
@@ -72,7 +77,7 @@ def judge_history(
 
 
 def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
-    """Apply the merged log to a new state machine, and answer each read at its index."""
+    """Apply the merged log to a new state machine, and repeat each read at its log index."""
     machine = StateMachine()
     promises = Promises(machine)
     timekeeping = Timekeeping(machine)
@@ -116,7 +121,7 @@ class Done(NamedTuple):
     events: tuple[Event, ...]
 
     def tagged(self) -> Iterator[tuple[str, Any]]:
-        """The replies to commands that have a client's tag."""
+        """Yield the tag and the reply of each command that a client has tagged."""
         for command, reply in self.answered:
             tag = tag_of(command)
             if tag is not None:
@@ -220,7 +225,7 @@ def _order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
 
 
 def _sessions(attempts: Sequence[Attempt]) -> Iterator[Finding]:
-    """A read returns no state older than the client required."""
+    """Check that no read returned state older than the `min_index` that the client required."""
     for each in attempts:
         if each.outcome is Outcome.OK and each.index < each.min_index:
             yield (
@@ -230,7 +235,10 @@ def _sessions(attempts: Sequence[Attempt]) -> Iterator[Finding]:
 
 
 def _leases(replayed: Replayed) -> Iterator[Finding]:
-    """Lease tokens increase, a task completes once, and a new leader gives a grace period."""
+    """Check that lease tokens increase, and that no task completes twice.
+
+    Also check that no worker is declared lost within one lease period after a leader change.
+    """
     newest = 0
     completed: set[str | None] = set()
     graced_until_ms = 0
@@ -260,7 +268,7 @@ def _leases(replayed: Replayed) -> Iterator[Finding]:
 
 
 def _fences(replayed: Replayed) -> Iterator[Finding]:
-    """An outcome is accepted only with the newest lease token."""
+    """Check that each accepted `Complete` or `Fail` had the task's newest lease token."""
     for command, newest in replayed.accepted:
         if command.lease_token not in newest:
             yield (
@@ -270,7 +278,10 @@ def _fences(replayed: Replayed) -> Iterator[Finding]:
 
 
 def _time(replayed: Replayed, seconds: float) -> Iterator[Finding]:
-    """Cluster time is never ahead of real time; without a leader, it stops."""
+    """Check that cluster time is not ahead of real time.
+
+    Cluster time may be behind, because it stops while there is no leader.
+    """
     if replayed.machine.cluster_time_ms > seconds * 1_000 + 1:
         yield (
             "cluster time is not faster than real time",

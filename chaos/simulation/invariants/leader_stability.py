@@ -2,7 +2,7 @@
 
 A leader is healthy if two conditions hold. First, its messages have had time to reach a majority.
 Second, no fault has affected the leader, that majority or their connections for `SETTLED_SECONDS`.
-Nothing may depose a healthy leader, not even a node that returns in a later term.
+Nothing may depose a healthy leader, not even a node that rejoins with a higher term.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Calm:
         self._electorates: dict[str, tuple[tuple[str, ...], float]] = {}
 
     def disturb(self, name: str, *, until: float = 0.0) -> None:
-        """Record that a fault affects the node *name* now, and lasts to *until* if given."""
+        """Record that a fault affects the node *name* now, and until *until* if given."""
         self._nodes[name] = max(self._nodes.get(name, 0.0), until, self._world.now)
 
     def mend(self, name: str) -> None:
@@ -46,7 +46,7 @@ class Calm:
             self._pairs[frozenset(pair)] = self._world.now
 
     def took_over(self, name: str) -> None:
-        """Note that *name* leads a new term."""
+        """Record that the node *name* has just become the leader of a new term."""
         self._leading_since[name] = self._world.now
 
     def is_deposed_without_need(
@@ -54,7 +54,7 @@ class Calm:
     ) -> bool:
         """Whether *leader*, which just stepped down, was healthy.
 
-        *nodes* are the nodes of *members* whose hosts were not removed permanently.
+        *members* has the ids of all members. *nodes* has only the members whose hosts still exist.
         """
         has_been_heard = self._world.now - self._leading_since[leader.name] > HEARD_SECONDS
         if not has_been_heard or not self._is_healthy(leader):
@@ -65,7 +65,7 @@ class Calm:
     def seconds_alone(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode], members: Collection[str]
     ) -> float:
-        """For how many seconds *leader* has certainly had no majority; 0 if it has one."""
+        """For how many seconds *leader* has certainly been cut off from a majority, or else 0."""
         cuts = self._network.cuts
         heard = [
             node
@@ -80,7 +80,7 @@ class Calm:
         return max(0.0, self._world.now - max(changes))
 
     def _same_members_since(self, leader: SimulatedNode, members: Collection[str]) -> float:
-        """The time at which the set of members last changed for *leader*."""
+        """The time at which the membership, as *leader* knows it, last changed."""
         known = self._electorates.get(leader.name)
         if known is None or known[0] != tuple(members):
             known = self._electorates[leader.name] = (tuple(members), self._world.now)
@@ -92,7 +92,8 @@ class Calm:
     def _reaches(self, leader: SimulatedNode, other: SimulatedNode) -> bool:
         there, back = (leader.name, other.name), (other.name, leader.name)
         network = self._network
-        # Refused connections count as well, because a broken connection could not be restored.
+        # A link that refuses new connections also counts as faulty, because a broken connection on
+        # that link could not be reopened.
         troubled = network.cuts | network.unusual.keys() | network.refusals
         if there in troubled or back in troubled:
             return False

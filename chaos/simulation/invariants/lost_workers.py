@@ -1,8 +1,8 @@
-"""Checks how silent workers and their tasks are treated, from the events of the log.
+"""Checks how the cluster treats workers that stop sending heartbeats, and their tasks.
 
-It tracks each worker's tasks and last heartbeat, and counts for each task how many workers were
-lost while they ran only this task. From the state machine it reads only the clock, the lease time
-and the version.
+The checker uses the events of the log to track each worker's tasks and last heartbeat. For each
+task, it counts the workers that were lost while they ran only this task. From the state machine it
+reads only the clock, the lease settings and the version.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX
 
-Finding = tuple[str, str]  # The rule, and what violated it.
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
 IN_FORCE_FROM = 3  # These checks apply to this version of the state machine and later ones.
 _LOST = "worker lost"
-# If a task is blamed for lost workers, its error begins with one of these texts. The second text
-# was used before version 3 of the state machine.
+# If a task fails because too many workers were lost while running it, its error begins with one of
+# these strings. The second string was used before version 3 of the state machine.
 _BLAMED = ("the worker was lost", "its worker was lost")
-# These errors do not come from a worker, so they do not prove that it survived the task.
+# These errors are not reported by a worker, so they do not prove that the worker survived the task.
+# A task that is suspected of killing workers therefore stays suspected.
 _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
 _ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "released")
 
@@ -51,11 +52,11 @@ class Losses:
         self._timers_run_ms = 0  # Timers have run up to this cluster time.
 
     def before(self) -> None:
-        """Note the state before the next entry."""
+        """Record the cluster time before the next entry is applied."""
         self._timers_run_ms = self._machine.cluster_time_ms
 
     def hear(self, answered: Sequence[tuple[Command[Any], Any]]) -> None:
-        """Record a sign of life for each worker that sent a command in this log entry."""
+        """Count each worker command in this log entry as a heartbeat of that worker."""
         for command, _ in answered:
             worker = None
             if isinstance(command, Register):
@@ -93,7 +94,7 @@ class Losses:
         if held and suspects:
             yield (
                 "a suspected task runs alone",
-                f"{worker} got {task} beside {', '.join(held)}",
+                f"{worker} got {task} while it also had {', '.join(held)}",
             )
         state = self._machine.state
         due_ms = max(self._heard.get(worker, 0) + state.lease_ms, state.grace_until_ms)
@@ -111,7 +112,8 @@ class Losses:
                     "a worker keeps a task for a whole lease",
                     f"{worker} had {task} for only {now_ms - since_ms} ms",
                 )
-        # Tasks beyond the worker's slots were only prefetched, so they are not blamed.
+        # Tasks in excess of the worker's slots were prefetched but not running, so they cannot have
+        # killed the worker.
         for task in list(held)[: self._slots.get(worker)]:
             self._suspects[task] = self._suspects.get(task, 0) + (len(held) == 1)
 

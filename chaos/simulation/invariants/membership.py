@@ -1,4 +1,4 @@
-"""Checks membership changes, from the configurations that any node has applied."""
+"""Checks membership changes against the configurations that the nodes have applied."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Members:
         return self.names is None or name in self.names
 
     def changes(self) -> Counter[tuple[str, str]]:
-        """How often each name was added and removed."""
+        """Count how often each node was added to the cluster, and how often it was removed."""
         found: Counter[tuple[str, str]] = Counter()
         formed = [
             names_in(configuration)

@@ -1,8 +1,8 @@
 """Checks queues, idempotency keys, bulk operations and workers while the log is replayed.
 
-The checks record the state machine's replies. Later log entries must be consistent with what a
-reply said about a queue, a key or a worker.
-The order of effects within one entry is not checked.
+The checks record the state machine's replies. Later log entries must be consistent with these
+replies. For example, after a reply has confirmed that a queue is paused, no task of that queue may
+be leased. The order of effects within one entry is not checked.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class _Entry(NamedTuple):
 
     resumed: set[str]  # Queues that were paused or resumed.
     heard: set[str]  # Workers that sent a heartbeat or registered, maybe on another node.
-    back: set[str]  # Suspended nodes that the leader has heard from again.
+    # Nodes that were suspended for being silent, and that the leader has now heard from again.
+    back: set[str]
     removed: set[str]  # Dead letters removed by id.
 
     @classmethod
@@ -128,12 +129,13 @@ class Promises:
     """Checks the invariants of queues, idempotency keys, bulk operations and workers."""
 
     def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine  # The caller applies the log to this machine.
+        self._machine = machine  # The caller applies the log entries to this state machine.
         self._paused: set[str] = set()
         self._drained: set[str] = set()
-        self._silent: dict[str, str] = {}  # Workers of suspended nodes, each with its node.
+        # Maps each worker of a suspended (silent) node to that node.
+        self._silent: dict[str, str] = {}
         self._keys: dict[str, _Known] = {}
-        self._keys_since_ms: dict[str, int] = {}  # When each key was first used.
+        self._keys_since_ms: dict[str, int] = {}  # When each idempotency key was first used.
         self._begun: dict[str, _Begun] = {}
         self._places: dict[str, _LastSeen] = {}
         self._losses = Losses(machine)
@@ -143,7 +145,7 @@ class Promises:
         self._tenants = TenantTurns(machine)
 
     def before(self) -> None:
-        """Note the state before the next entry."""
+        """Record the state before the next entry is applied."""
         self._losses.before()
         nodes = {node for node, is_suspended in self._machine.worker_nodes.items() if is_suspended}
         self._silent = {
@@ -179,7 +181,7 @@ class Promises:
     # Idempotency keys.
 
     def _submitted(self, command: Submit, reply: Submitted | Refused) -> Iterator[Finding]:
-        """Submissions with the same idempotency key must have the same body and task."""
+        """Check that submissions with the same idempotency key have the same body and task id."""
         if isinstance(reply, Refused):
             if reply.refusal is Refusal.IDEMPOTENCY_CONFLICT and not self._is_conflict(command):
                 yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
@@ -194,7 +196,7 @@ class Promises:
             if known != (body, answer.task_id):
                 yield (
                     "one key, one task",
-                    f"{key!r} first gave {known}, and now task {answer.task_id} for {body!r}",
+                    f"key {key!r} belongs to {known}, but returned {answer.task_id} for {body!r}",
                 )
 
     def _is_conflict(self, command: Submit) -> bool:
@@ -203,7 +205,7 @@ class Promises:
         return any(bodies.setdefault(key, body) != body for key, body in keyed)
 
     def _forget_key(self, key: str) -> None:
-        """Forget *key* if it is a day old.
+        """Forget the idempotency key *key* if it is at least a day old.
 
         Its age is measured on the state machine's clock, even if that clock was wrong.
         """

@@ -1,11 +1,12 @@
-"""Checks Raft's guarantees and the replicated state while a simulation runs, on all nodes at once.
+"""Checks Raft's guarantees and the replicated state across all nodes while a simulation runs.
 
-`Judge` only observes, and ends the run at the first violation. `history` checks the finished run.
+`Judge` observes the nodes and ends the run at the first violation. `history.py` has the checks that
+run after the simulation has finished.
 
-`Outvoting` checks that no committed entry can be lost: a node that lacks one must not be able to
-win an election (Raft, §5.4.3). `Outvoting` checks this when a leader's commit index increases and
-when a log loses its end, because nothing else can make an entry unsafe. For a node that is down it
-uses the last known log, because the node cannot return with more entries.
+`Outvoting` checks that no committed entry can be lost: a node that lacks such an entry must not be
+able to win an election (Raft, §5.4.3). The check runs only when a leader's commit index increases
+or a log loses its last entries, because nothing else can put an entry at risk. If a node is down,
+the check uses its last known log, because the node cannot restart with more entries.
 """
 
 from __future__ import annotations
@@ -44,10 +45,10 @@ class Outvoting:
         self._seen: dict[str, _Seen] = {}
 
     def moved(self, name: str, engine: Engine, applied: tuple[int, int]) -> str | None:
-        """Check *name* after a tick.
+        """Check the node *name* after its engine has finished a tick.
 
-        *applied* is the newest entry that any node has applied, by index and term. If a committed
-        entry could now be lost, return a description of the risk. Otherwise return None.
+        *applied* is the index and term of the newest entry that any node has applied. If a
+        committed entry could now be lost, return a description of the risk. Otherwise return None.
         """
         _, last_index, last_term = engine.log[-1]
         commit = engine.commit_index if engine.is_leader else 0
@@ -81,9 +82,10 @@ def _term_at(log: Log, index: int) -> int | None:
 
 
 def _can_win(candidate: Engine, engines: Mapping[str, Engine]) -> bool:
-    """Whether *candidate* would get a majority of the members that it knows.
+    """Whether a majority of the members in *candidate*'s configuration would vote for it.
 
-    A node whose disk is an older copy votes as if it still had its newest log.
+    If a voter's disk was restored from an older copy, the voter compares the candidate's log with
+    the log that it had before the restore.
     """
     if not candidate.is_member or candidate.is_behind_itself:
         return False
@@ -96,8 +98,10 @@ def _can_win(candidate: Engine, engines: Mapping[str, Engine]) -> bool:
     return len(voters) >= known.votes_needed
 
 
-ALONE_SECONDS_MAX = 1.5  # A leader steps down after 1 s, but checks this only at intervals.
-LOOK_SECONDS = 0.5  # The interval of the expensive checks.
+# A leader that loses its majority steps down after 1 s. This limit is higher, because the leader
+# checks its majority only at intervals.
+ALONE_SECONDS_MAX = 1.5
+LOOK_SECONDS = 0.5  # How often the expensive checks run.
 
 
 class Violation(NamedTuple):
@@ -118,9 +122,10 @@ class Applied(NamedTuple):
     command: bytes | None
     state_hash: bytes
     node: str
-    # The real date at which the entry was applied, or None if the log was built by hand.
+    # The real time at which the entry was applied, or None if a test built the log without a
+    # simulation.
     real_ms: int | None = None
-    are_clocks_right: bool = True  # Whether the clocks of a majority were right.
+    are_clocks_right: bool = True  # Whether a majority of the nodes had correct clocks.
 
 
 class Judge:
@@ -131,11 +136,13 @@ class Judge:
         self.ledger: dict[int, Applied] = {}
         self.leaders: dict[int, str] = {}  # By term.
         self.members = Members()
-        self.happened: Counter[str] = Counter()  # How often each effect occurred, by name.
+        # How often each notable event, such as a leadership transfer, occurred.
+        self.happened: Counter[str] = Counter()
         self.calm = Calm(world, network)
         # Whether most clocks have been wrong at any time since the newest entry was applied.
         self.were_clocks_wrong = False
-        self.excuses: dict[str, str] = {}  # Injected disk faults, by node.
+        # For each node, the injected disk fault that allows the node to fail.
+        self.excuses: dict[str, str] = {}
         self.nodes: list[SimulatedNode] = []
         self.tell: Callable[[str], None] = _discard  # Writes a line to the event log.
         self._world = world
@@ -148,7 +155,7 @@ class Judge:
         self._transferring: set[str] = set()  # Leaders that are transferring leadership.
 
     def broken(self, rule: str, what: str) -> None:
-        """Record a violation and end the run: later checks would prove nothing."""
+        """Record a violation and end the run, because later results would be meaningless."""
         self.violations.append(Violation(self._world.now, rule, what))
         self.tell(f"BROKEN {rule}: {what}")
         self._world.halt()
@@ -187,7 +194,7 @@ class Judge:
             )
         elif known.state_hash != state_hash:
             self.broken(
-                "equal state at equal index",
+                "nodes have the same state at the same index",
                 f"{node.name} differs from {known.node} after entry {index}",
             )
 
@@ -253,7 +260,7 @@ class Judge:
     # Leaders.
 
     def _detect_transfer(self, node: SimulatedNode, engine: Engine) -> None:
-        """Detect a transfer of leadership: the leader no longer accepts proposals."""
+        """Detect a leadership transfer, which shows as a leader that stops accepting proposals."""
         if engine.is_serving:
             self._serves[node.name] = engine.term
             self._transferring.discard(node.name)
@@ -267,7 +274,7 @@ class Judge:
         self.calm.took_over(node.name)
         self._world.record(b"leads", node.name.encode(), b"%d" % term)
         other = self.leaders.get(term)
-        # A node must not win the same term twice: that would mean it had forgotten its vote.
+        # Even the same node must not win a term twice: that would mean it had forgotten its vote.
         # The exception is a node that is a majority by itself. It may win before its vote is on
         # disk, and after a crash win the same term again.
         if other is not None and (other != node.name or engine.configuration.votes_needed > 1):
@@ -284,8 +291,8 @@ class Judge:
     def _first_missing(self, engine: Engine) -> int | None:
         """The first entry that was committed in an earlier term and that the new leader lacks.
 
-        A leader may be elected late, in a term that other nodes have already left. It need not have
-        entries that were committed in a later term (Raft, §5.4.3).
+        A node may win an election after other nodes have already moved to a later term. Such a
+        leader need not have entries that were committed in a later term (Raft, §5.4.3).
         """
         log = engine.log
         first = log[0][1]
@@ -309,7 +316,7 @@ class Judge:
             )
 
     def _members(self, engine: Engine) -> tuple[list[SimulatedNode], list[str]]:
-        """The members that *engine* knows: the nodes that exist, and the ids of all of them."""
+        """Return the members in *engine*'s configuration: the existing nodes, and all ids."""
         members = [member.id for member in engine.configuration.members]
         return [node for node in self.nodes if node.name in members], members
 
@@ -344,7 +351,7 @@ class Judge:
             )
 
     def unsettled(self) -> str | None:
-        """Describe the work that is left after the last request. None means that all is done."""
+        """Describe the work that the cluster has not finished yet, or return None if it is idle."""
         names = {node.name for node in self.nodes if self.members.include(node.name)}
         for node in self.nodes:
             if node.replica is None or node.name not in names:
@@ -358,7 +365,7 @@ class Judge:
         return None
 
     def compare_states(self) -> None:
-        """Check that all nodes have the same state at the end, even after installing a snapshot."""
+        """Check that all nodes end with the same state, even those that installed a snapshot."""
         for node in self.nodes:
             if node.replica is None or not self.members.include(node.name):
                 continue
@@ -384,7 +391,7 @@ def parting(engine: Engine, other: Engine) -> int | None:
         last -= 1
     if last < first:
         return None
-    # The first entry of a log after a snapshot stands for the snapshot: only its term is known.
+    # Skip the first entry. After a snapshot, it is a placeholder that has a term but no command.
     head = mine[first + 1 - mine[0][1] : last + 1 - mine[0][1]]
     same = theirs[first + 1 - theirs[0][1] : last + 1 - theirs[0][1]]
     if head == same:

@@ -1,6 +1,6 @@
-"""Checks that schedules handle each due time (moment) once, and that no task runs early.
+"""Checks that a schedule handles each of its due times once, and that no task runs early.
 
-It follows each schedule through the events of the log, and computes the due times itself.
+The checker follows each schedule through the events of the log, and computes the due times itself.
 From the state machine it reads only the clocks and each task's due time.
 """
 
@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.schedules.commands import (
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 
-Finding = tuple[str, str]  # The rule, and what violated it.
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
 ON_TIME_MS = 10_000  # A scheduled task counts as on time if it is at most this late.
 SLACK_MS = 5_000  # While there is a leader, a schedule may fall behind by at most this much.
@@ -31,7 +31,7 @@ SLACK_MS = 5_000  # While there is a leader, a schedule may fall behind by at mo
 
 @dataclass(slots=True)
 class _Followed:
-    """One schedule, as its events describe it."""
+    """The state of one schedule, reconstructed from its events."""
 
     definition: Definition
     start_ms: int  # Only due times later than this are counted.
@@ -47,7 +47,7 @@ class _Followed:
         return every_ms
 
     def number_of(self, moment_ms: int) -> int:
-        """The sequence number of a due time. The first one after `start_ms` is number 1."""
+        """The sequence number of a due time. The first due time after `start_ms` has number 1."""
         return moment_ms // self.every_ms - self.start_ms // self.every_ms
 
 
@@ -94,7 +94,8 @@ class SchedulePromises:
         """Note the commands that affect all schedules."""
         for command in commands:
             for each in self._followed.values():
-                # After the calendar has changed, a due time may occur a second time.
+                # `SetCalendar` corrects the cluster's date, so a due time may then occur a second
+                # time.
                 if isinstance(command, SetCalendar):
                     each.is_in_order = False
                 elif isinstance(command, BeginTerm):
@@ -132,32 +133,33 @@ class SchedulePromises:
         followed.heard_ms = self._machine.cluster_time_ms
         followed.done += 1
         task = self._machine.answer(GetTask(task_id))
-        # The log entry that submitted the task may also have removed it.
+        # The task may have been submitted and removed by the same log entry.
         if task is None or task.run_at_ms is None:
             return
         definition = followed.definition
         late_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms - task.run_at_ms
-        # If the calendar was set back, an overdue time may be in the future again. The task is then
-        # submitted, but waits until that time.
+        # If the cluster's date was set back, a due time that had passed may be in the future again.
+        # The task is still submitted, but it waits until its due time.
         is_waiting = task.status is TaskStatus.SCHEDULED and not followed.is_in_order
         if late_ms < 0 and not is_waiting:
             yield "no scheduled task runs before it is due", f"{name} ran {-late_ms} ms early"
         is_late = late_ms > ON_TIME_MS + definition.jitter_ms
-        # All simulated intervals are shorter than `ON_TIME_MS`. So if a task is late, a newer one
-        # is already due, and only `CatchUp.ALL` may still run the late task.
+        # Every simulated schedule has an interval shorter than `ON_TIME_MS`. So if a task is late,
+        # the schedule's next task is already due. In that case, only the policy `CatchUp.ALL`
+        # allows the late task to run.
         if is_late and followed.is_in_order and definition.catch_up is not CatchUp.ALL:
             yield "late tasks run only if `catch_up` allows it", f"{name} ran {late_ms} ms late"
         if definition.overlap is not Overlap.ALLOW and self._open[name]:
-            yield "tasks of a schedule do not overlap", f"{name} ran beside {self._open[name]}"
+            yield "tasks of a schedule do not overlap", f"{name} overlapped {self._open[name]}"
         number = followed.number_of(task.run_at_ms)
         if followed.is_in_order and number != followed.done:
             yield (
                 "each due time of a schedule has one task, or is counted as missed or skipped",
-                f"{name}: due time number {number} was handled as number {followed.done}",
+                f"{name} submitted a task for due time number {number}, expected {followed.done}",
             )
 
     def _move(self, event: Event, name: str, task_id: str) -> None:
-        """Note whether a task has ended."""
+        """Add the task to the schedule's unfinished tasks, or remove it if it has ended."""
         if event.status in FINAL or event.kind == "removed":
             self._open[name].discard(task_id)
         else:

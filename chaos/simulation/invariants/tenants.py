@@ -1,7 +1,8 @@
-"""Checks that tenants take turns: no tenant starts two tasks while another tenant waits.
+"""Checks round-robin fairness: no tenant starts two tasks while another tenant waits.
 
-It looks only at queues without settings. Tasks with keys or limits may have other reasons to wait.
-The check works only if all workers serve the same tasks.
+The check covers only queues with default settings. Tasks with keys or limits do not count as
+waiting, because the key or the limit may be what delays them. The check is valid only if every
+worker can run every task.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 
-Finding = tuple[str, str]  # The rule, and what violated it.
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
 
 class _Task(NamedTuple):
@@ -57,7 +58,7 @@ class TenantTurns:
     def _submitted(self, event: Event) -> None:
         task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
         if task is None:
-            return  # The entry that submitted the task also removed it.
+            return  # The task was submitted and removed by the same log entry.
         has_key = task.extras is not None and task.extras.key is not None
         is_free = not has_key and not task.kind.limits
         self._tasks[task.id] = _Task(task.kind.queue, task.kind.tenant, is_free)

@@ -1,4 +1,6 @@
-"""Checks the options of task types, and that a failure to start a task uses up no attempt.
+"""Checks that tasks get the options of their type.
+
+Also checks that a task does not use up an attempt when a worker fails to start it.
 
 As in `queues.py`, the checks compare each log entry with the state machine's earlier replies.
 """
@@ -23,14 +25,14 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask
 
-Finding = tuple[str, str]  # The rule, and what violated it.
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
 _QUEUE_LEFT_OUT = 1  # This bit of `Kind.left_out` says that no queue was given.
-_TRIES = 16  # A task may fail for good once workers have failed to start it this many times.
+_TRIES = 16  # A task may fail permanently once workers have failed to start it this many times.
 
 
 class TypePromises:
-    """Tracks each type's options, the submitted tasks, and how often a task was not started."""
+    """Tracks each type's options, the submitted tasks, and each task's failed starts."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
@@ -56,13 +58,13 @@ class TypePromises:
     def _submit(
         self, command: Submit, reply: Any, queues: dict[str | None, str | None]
     ) -> Iterator[Finding]:
-        """Check that a repeated submission is not refused, and that each task is in its queue.
+        """Check that a repeated submission is not refused, and that tasks get the right queue.
 
-        A task that was submitted without a queue must be in the queue of its type.
+        A task that was submitted without a queue must be in the queue that is set for its type.
         """
         if isinstance(reply, Refused):
             if reply.refusal is Refusal.ID_CONFLICT and not self._is_conflict(command):
-                yield "a repeated body is the same task", reply.detail
+                yield "resubmitting the same body returns the same task", reply.detail
             return
         for new in command.tasks:
             self._submitted.setdefault(new.id, _body(new))
