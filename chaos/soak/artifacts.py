@@ -1,4 +1,4 @@
-"""Saves the evidence of a soak whose verdict is `broken` or `inconclusive`."""
+"""Saves the recorded data of a soak test whose verdict is `broken` or `inconclusive`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ from quorate.chaos.soak.runner import Soaked
 
 
 def keep(soaked: Soaked, folder: Path) -> None:
-    """Write history, events, views, faults, schedule, output, verdicts and logs to *folder*."""
+    """Write the soak's recorded data to *folder*.
+
+    This is the request history, events, node status reports, faults, fault schedule, console
+    output, verdicts and logs.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     evidence = soaked.evidence
     with (folder / "history.jsonl").open("w", encoding="utf-8") as file:

@@ -1,7 +1,7 @@
 """Clients of a soak: they submit, resubmit, read, cancel and retry tasks on any node.
 
-Every request is recorded. Tasks whose result is a dict are only submitted, because the checker
-`linearizable` needs hashable results.
+Every request is recorded. A task whose result is a dict is submitted but never read or changed,
+because the checker `linearizable` needs hashable results.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.gateway.wire.ids import new_id
 
-RECORDED_QUEUE = "recorded"  # Served only by `workers.py`, whose requests are all recorded.
-REMEMBERED = 30  # Each client repeats requests only for this many of its latest tasks.
+# Only the workers in `workers.py` serve this queue, and all their requests are recorded.
+RECORDED_QUEUE = "recorded"
+# A client reads, resubmits, cancels and retries only this many of its latest tasks.
+REMEMBERED = 30
 KEYED_SHARE = 0.2
 _LEVELS = (1, 4, 4, 4, 7, 9)
 _WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry": 7}
@@ -26,7 +28,8 @@ _WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry":
 class Client:
     """Sends one request at a time.
 
-    After a request gets no answer, the client uses a new process name in the history.
+    If a request gets no answer, it may still take effect later. So the history records the client's
+    later requests under a new process name.
     """
 
     def __init__(self, lab: Lab, number: int, *, pause_seconds: float) -> None:

@@ -1,4 +1,4 @@
-"""`quorate chaos soak`: random faults for a given time, then all checkers."""
+"""`quorate chaos soak`: injects random faults for a given time, then runs all checkers."""
 
 from __future__ import annotations
 
@@ -47,9 +47,9 @@ def soak_command(
 ) -> int:
     """Inject random faults into a cluster under traffic, then check the whole history.
 
-    The same seed gives the same faults. If a promise does not hold, the history and the logs are
-    kept in quorate-chaos-soak-SEED/ beside the report. Exit status: 0 if all promises held, 1 if
-    one was broken, 2 if the run was inconclusive.
+    The same seed gives the same faults. If a promise is broken or the run is inconclusive, the
+    history and the logs are saved in quorate-chaos-soak-SEED/ next to the report. Exit status: 0 if
+    all promises held, 1 if one was broken, 2 if the run was inconclusive.
     """
     seed = secrets.randbelow(SEEDS) if seed is None else seed
     file = commands.place_for(report, usual=f"quorate-chaos-soak-{seed}.html")
@@ -97,5 +97,5 @@ def _tell(soaked: Soaked, record: Record, left: dict[str, str]) -> None:
     # Repeat the headline below the table, because users see the end of the output first.
     click.echo(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
     if "kept" in left:
-        click.echo(f"\nHistory, events, views, faults and logs: {left['kept']}")
+        click.echo(f"\nHistory, events, node states, faults and logs: {left['kept']}")
     click.echo(f"\nReport: {left['report']}")

@@ -18,8 +18,9 @@ def toothless(evidence: Evidence) -> list[Fault]:
 def without_toothless(evidence: Evidence) -> Evidence:
     """Leave out each ineffective fault, if another fault with the same name had an effect.
 
-    So a single fault that hit an idle node does not make the soak inconclusive. If no fault with
-    a certain name had an effect, all faults with this name stay, and the soak is inconclusive.
+    This way, a single fault that hit an idle node does not make the soak inconclusive. If no fault
+    with a certain name had an effect, all faults with this name are kept, and the soak is
+    inconclusive.
     """
     idle = toothless(evidence)
     biting = {fault.name for fault in evidence.faults if fault not in idle}

@@ -21,7 +21,8 @@ from quorate.chaos.targets.target import (
     ring_of_majorities,
 )
 
-# How long a flapping link stays down or up. This is long enough to drop at least one ping.
+# How long a flapping link stays down or up. This is long enough for at least one ping between the
+# nodes to be lost.
 FLAP_SECONDS = 1.0
 DELAY_SECONDS = 0.15  # The delay on a slow link; shorter than the election timeout.
 BYTES_PER_SECOND = 20_000.0
@@ -29,14 +30,16 @@ LOSS = 0.2
 
 
 class Injector:
-    """Injects and heals faults by schedule, never two at once on one process."""
+    """Injects and heals faults according to a schedule. A process gets one fault at a time."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
         self._harmed: set[str] = set()
         self.done: Counter[str] = Counter()
-        self.left_out: dict[str, str] = {}  # Kinds that could not be injected, and why.
-        # Kinds of faults that this host could support, but is not set up for.
+        # Kinds of faults that could not be injected, each with the reason.
+        self.left_out: dict[str, str] = {}
+        # Kinds of faults that failed because of the host's setup, not because its kernel lacks a
+        # feature.
         self.withheld: set[str] = set()
 
     async def run(self, schedule: Sequence[Planned], *, began: float) -> None:
@@ -70,10 +73,10 @@ class Injector:
 
     @contextmanager
     def _subjects(self, planned: Planned) -> Iterator[list[str]]:
-        """Yield the processes that the fault hits, and reserve them until the context ends."""
+        """Yield the fault's target processes, and keep other faults off them in this context."""
         chosen = self._choose(planned)
-        # A fault that hits all processes need not reserve them. Such a fault runs alone, except for
-        # the ring of majorities, which affects only links.
+        # A fault that targets all processes need not reserve them, because no other fault runs at
+        # the same time. The exception is the fault `ring of majorities`, but it affects only links.
         harmed = set() if planned.role is Role.EVERYONE else set(chosen)
         self._harmed |= harmed
         try:
@@ -94,7 +97,8 @@ class Injector:
         if planned.role is Role.WORKER:
             well = [name for name in workers if name not in self._harmed]
             return [_nth(well, planned.pick)] if well else []
-        # A node that is still starting may have no traffic, so a fault may have no effect on it.
+        # Skip nodes that are still starting. They may have no traffic yet, so a fault might have no
+        # effect on them.
         well = [name for name in nodes if name not in self._harmed and views[name] is not None]
         others = [name for name in well if name != leader]
         if planned.role is Role.LEADER and leader in well:
@@ -147,7 +151,7 @@ class Injector:
                 await target.cut(links)
 
     async def _wait(self, planned: Planned, links: Sequence[NetworkLink]) -> None:
-        """Wait for the fault's duration. Meanwhile, heal and cut flapping links again and again."""
+        """Wait for the fault's duration. If the fault is `flapping`, keep healing and cutting."""
         if planned.kind != "flapping":
             await asyncio.sleep(planned.seconds)
             return

@@ -1,4 +1,8 @@
-"""Runs a soak: traffic, scheduled faults, recovery, draining of the queues, and all checkers."""
+"""Runs a soak test.
+
+It injects scheduled faults under traffic, waits until the cluster has recovered and the queues are
+empty, and then runs all checkers.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +40,9 @@ from quorate.gateway.client.client import Client as Reader
 
 PROMISES = tuple(checker.name for checker in CHECKERS if checker.name != "witness")
 CLIENTS, WORKERS = 10, 3
-REQUESTS_PER_SECOND = 120.0  # The limit for all clients together.
-# Maximum number of requests in a run, to limit the history's size. Long runs send fewer per second.
+REQUESTS_PER_SECOND = 120.0  # The maximum rate of all clients together.
+# Maximum number of requests in a run, to limit the history's size. A long run lowers its request
+# rate to stay within this number.
 REQUESTS_MAX = 300_000
 WELL_SECONDS = 120.0  # Time limit for all processes to restart, even on a busy host.
 DRAIN_SECONDS = 120.0
@@ -67,7 +72,7 @@ class Soaked:
 
     @property
     def status(self) -> Status:
-        """The worst verdict. If an expectation was not met, `held` becomes `inconclusive`."""
+        """The worst verdict, but `inconclusive` instead of `held` if an expectation is unmet."""
         status = worst(self.verdicts[name] for name in PROMISES)
         is_whole = all(each.is_met for each in self.expectations)
         return Status.INCONCLUSIVE if status is Status.HELD and not is_whole else status
@@ -103,12 +108,12 @@ class Soaked:
 
 
 class SoakLab(Lab):
-    """A lab that reads task statuses by listing tasks, as there are too many to fetch singly."""
+    """A `Lab` that lists all tasks to get their statuses: there are too many to fetch each one."""
 
     start_seconds: ClassVar[float] = WELL_SECONDS
 
     async def _drain(self) -> None:
-        """Wait until all tasks have ended, at most `DRAIN_SECONDS`, and record their statuses."""
+        """Wait up to `DRAIN_SECONDS` for all tasks to end, then record their statuses."""
         until = self.now() + DRAIN_SECONDS
         async with Reader(",".join(self.target.urls.values())) as reader:
             while True:
@@ -156,7 +161,7 @@ async def soak(
     place: Place = HERE,
     setting: Setting = SETTING,
 ) -> Soaked:
-    """Inject faults into a cluster with *setting* for *seconds*, and check the history.
+    """Start a cluster configured by *setting*, inject faults for *seconds*, and check the history.
 
     Raises:
         Unsupported: this host does not support the target.
@@ -225,7 +230,7 @@ def _note(lab: Lab, group: BaseExceptionGroup[BaseException]) -> None:
 
 
 def _expect_faults(lab: Lab, injector: Injector) -> None:
-    """Expect that faults were injected, including every kind that this host can support."""
+    """Record whether faults were injected, including every kind that this host can support."""
     told = "; ".join(f"{kind}: {why}" for kind, why in sorted(injector.left_out.items()))
     withheld = injector.withheld - injector.done.keys()
     lab.expect(
@@ -236,7 +241,7 @@ def _expect_faults(lab: Lab, injector: Injector) -> None:
 
 
 def _expect_no_tracebacks(lab: Lab, logs: Mapping[str, str]) -> None:
-    """Expect that nodes handled every fault and logged no traceback."""
+    """Record whether the nodes' logs are free of tracebacks, which indicate unhandled errors."""
     found = {node: logs.get(node, "").count(TRACEBACK) for node in lab.target.nodes}
     told = ", ".join(f"{node}: {count}" for node, count in found.items() if count)
     lab.expect("no node logs a traceback", told or "none", is_met=not told)
@@ -253,7 +258,7 @@ def _leaves(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]
 
 @asynccontextmanager
 async def _running(parts: Iterable[Coroutine[Any, Any, None]]) -> AsyncIterator[None]:
-    """Run the coroutines while the context is open. An error in one of them ends the context."""
+    """Run the coroutines in the background. If one of them raises, abort the `with` block."""
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(part) for part in parts]
         try:

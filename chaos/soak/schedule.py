@@ -1,7 +1,8 @@
 """The schedule of a soak: which fault starts when, chosen from a seed before the run. Pure data.
 
-A fault's target is stored as a role and a number, because the leader is not known in advance. The
-same seed therefore gives the same schedule, but not the same run.
+The schedule cannot name a fault's target, because the leader is not known in advance. It stores a
+role, such as follower, and a number that selects one process with that role. So the same seed gives
+the same schedule, but the faults may hit different processes.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import NamedTuple
 
 
 class Scope(StrEnum):
-    """What a fault affects. Faults of different scopes may overlap and still have an effect."""
+    """What a fault affects. Faults of different scopes can overlap without masking each other."""
 
     NODES = "nodes"
     LINKS = "links"
@@ -43,8 +44,8 @@ class Kind(NamedTuple):
 
 _ONE = (Role.LEADER, Role.FOLLOWER)
 
-# A network cut lasts long enough to drop at least one ping. A worker may be frozen for longer than
-# its lease.
+# The durations are chosen so that a network cut drops at least one ping, and a frozen worker
+# sometimes loses its lease.
 KINDS = (
     Kind("node killed", Scope.NODES, _ONE, 0.5, 6.0),
     Kind("node frozen", Scope.NODES, _ONE, 0.5, 6.0),
@@ -69,8 +70,9 @@ KINDS = (
 )
 
 SCOPES = {kind.name: kind.scope for kind in KINDS}
-ALL_SHARE = 0.15  # The share of episodes that have a fault with `Scope.ALL`.
-# An episode is a group of overlapping faults. They all start within this time.
+# The share of episodes (groups of overlapping faults) that consist of one `Scope.ALL` fault.
+ALL_SHARE = 0.15
+# All faults of an episode start within this time.
 OVERLAP_SECONDS_MAX = 2.0
 CALM_SECONDS = (1.0, 6.0)  # Pause between episodes, in which the cluster recovers at least in part.
 
@@ -89,7 +91,10 @@ class Planned(NamedTuple):
 
 
 def draw(seed: int, seconds: float, kinds: Sequence[Kind] = KINDS) -> list[Planned]:
-    """Choose faults for a soak of *seconds*, ordered by start; all end within that time."""
+    """Choose the faults for a soak that lasts *seconds*, and return them ordered by start time.
+
+    All faults end before the soak does.
+    """
     rng = random.Random(seed)
     scopes = {
         scope: _shuffled(rng, [kind for kind in kinds if kind.scope is scope])
@@ -112,7 +117,7 @@ def _episode(
 ) -> list[Planned]:
     """Choose the faults of one episode.
 
-    These are either overlapping faults of different scopes, or one fault with `Scope.ALL`.
+    An episode has either overlapping faults of different scopes, or one fault with `Scope.ALL`.
     """
     few = [scope for scope in scopes if scope is not Scope.ALL]
     if Scope.ALL in scopes and (not few or rng.random() < ALL_SHARE):
@@ -132,7 +137,7 @@ def _fault(rng: random.Random, kind: Kind, at: float) -> Planned:
 
 
 def _shuffled(rng: random.Random, kinds: list[Kind]) -> Iterator[Kind]:
-    """Yield all kinds in random order, again and again, so that none is left out by chance."""
+    """Yield *kinds* in one shuffled round after another, so that no kind is missed by chance."""
     while True:
         rng.shuffle(kinds)
         yield from kinds

@@ -19,7 +19,8 @@ LEASES = 4  # How many tasks a worker leases with one request, at most.
 WAIT_SECONDS = 2.0
 WORK_SECONDS_MAX = 0.1
 PAUSE_SECONDS = 0.2  # Pause after a refused or unanswered request.
-REPEAT_SECONDS = 20.0  # How long to repeat a report that may not have arrived.
+# How long a worker keeps resending a task's outcome that may not have arrived.
+REPEAT_SECONDS = 20.0
 # For this share of the tasks, the worker lets the lease expire and then reports a result anyway.
 ZOMBIE_SHARE = 0.01
 _ENDS = {"complete": 80, "fail": 12, "release": 8}
@@ -76,7 +77,7 @@ class RecordedWorker:
                     group.create_task(self._work(task_id, token))
 
     async def _work(self, task_id: str, token: int) -> None:
-        """Run one task, and repeat its report on any node until it is accepted or refused."""
+        """Run one task, and send its outcome to one node after another until the reply is final."""
         rng, process, node = self._random, Process(f"run{token}"), self._node
         if rng.random() < ZOMBIE_SHARE:
             self._is_silent = True
@@ -110,9 +111,10 @@ class RecordedWorker:
         return await self._lab.client.ask(self._process, f, args, node=self._node)
 
     async def _move(self) -> None:
-        """Continue on another node, under a new process name in the history.
+        """Switch to another node, and record later requests under a new process name.
 
-        The new node may return an older state. The checkers allow this only if the process is new.
+        The new node may return older state than the previous node did. The checkers treat that as a
+        violation if both requests have the same process name in the history.
         """
         others = [node for node in self._lab.target.nodes if node != self._node]
         self._node = self._random.choice(others or [self._node])
