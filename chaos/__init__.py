@@ -1,4 +1,8 @@
-"""Fault-injection tests: experiments, simulation and checkers of Quorate's promises."""
+"""Fault-injection tests: experiments, simulation and checkers of Quorate's promises.
+
+A promise is a guarantee that Quorate gives its users, for example that no acknowledged task is
+lost. Each checker tests one promise against the record of a run.
+"""
 
 if __name__ == "chaos":  # Programs written for Quorate 0.1.0 import this package as `chaos`.
     from quorate import former_names
@@ -8,5 +12,6 @@ if __name__ == "chaos":  # Programs written for Quorate 0.1.0 import this packag
 else:
     from quorate.cluster import compiled
 
-    # Planted bugs replace functions of the product. This is not possible in compiled modules.
+    # To plant a bug, this package replaces functions of the product at run time. Compiled modules
+    # cannot be patched, so use the Python sources instead.
     compiled.forgo()

@@ -1,7 +1,7 @@
 """`quorate chaos`: fault-injection tests from the command line.
 
-Exit status: 0 if all promises held, 1 if one was broken, 2 if the run was inconclusive or
-the usage was wrong.
+The exit status is 0 if all checked guarantees (promises) held, 1 if one was broken, and 2 if the
+run was inconclusive or the command line was invalid.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _bug = click.option(
 )
 _plan = click.option(
     "--plan", "plan_file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Use this plan, written by `chaos shrink`, instead of the seed's.",
+    help="Read the workload and faults from this plan file, which `chaos shrink` writes.",
 )  # fmt: skip
 
 
@@ -89,7 +89,7 @@ def simulate_seeds(
     """Simulate clusters with faults, one run per seed.
 
     The clock, the network and the disks are simulated, so that a seed always gives the same run. If
-    a run breaks a promise, the command prints how to replay and to shrink it.
+    a run breaks a promise, the command prints the `replay` and `shrink` commands for its seed.
     """
     if bug == "list":
         return _list_bugs()
@@ -149,11 +149,11 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
 @_bug
 @_plan
 @click.option("--svg", type=click.Path(dir_okay=False, path_type=Path),
-              help="Draw the nodes' messages into this file.")  # fmt: skip
+              help="Draw the messages between nodes into this SVG file.")  # fmt: skip
 @click.option("--since", type=Number(0, SECONDS_MAX),
-              help="Start of the drawing in seconds; by default 1 s before its end.")  # fmt: skip
+              help="Draw from this time, in seconds; by default 1 s before --until.")  # fmt: skip
 @click.option("--until", type=Number(0, SECONDS_MAX),
-              help="End of the drawing in seconds; by default the end of the run.")  # fmt: skip
+              help="Draw up to this time, in seconds; by default the run's end.")  # fmt: skip
 def replay(
     seed: int,
     nodes: int | None,
@@ -193,7 +193,7 @@ def replay(
 @click.option("--tries", type=click.IntRange(min=1), default=200, show_default=True,
               help="Maximum number of simulations.")  # fmt: skip
 @click.option("--out", type=click.Path(dir_okay=False, path_type=Path),
-              help="File for the plan; by default seed-SEED.json.")  # fmt: skip
+              help="File for the smaller run's plan; by default seed-SEED.json.")  # fmt: skip
 def shrink(
     seed: int,
     nodes: int | None,
@@ -205,7 +205,8 @@ def shrink(
 ) -> int:
     """Remove as many faults and as much traffic as possible from the run of SEED.
 
-    The smaller run still breaks the same promise. Its plan is saved in a file.
+    The smaller run still breaks the same promise. Its plan (the workload and the faults) is saved
+    in a file that `replay --plan` reads.
     """
     _check_bug(bug)
     terms = Terms(nodes, profile, bug)
@@ -220,7 +221,7 @@ def shrink(
         return any(violation.rule == rule for violation in simulate(candidate, bug=bug).violations)
 
     found = smaller(plan, fails, tries=tries)
-    click.echo(f"reduced {len(plan.faults)} faults to {len(found.faults)} that still break: {rule}")
+    click.echo(f"reduced {len(plan.faults)} faults to {len(found.faults)}; still broken: {rule}")
     for fault in found.faults:
         click.echo(f"  {fault}")
     target = out or Path(f"seed-{seed}.json")
@@ -247,7 +248,7 @@ def _list_bugs() -> int:
 
 
 def _bites(happened: Counter[str]) -> str:
-    """Return one line that counts the effects of faults. Crashes are shown as one total."""
+    """Return one line that says how often each fault effect occurred, with crashes as one total."""
     crashes = {name: times for name, times in happened.items() if name.startswith(CRASH)}
     counts = [f"{times} {name}" for name, times in sorted(happened.items()) if name not in crashes]
     counts.append(f"{sum(crashes.values())} crashes at {len(crashes)} points")

@@ -1,6 +1,6 @@
-"""`quorate chaos list`, `run` and `heal`, and what they share with `soak`.
+"""The commands `quorate chaos list`, `run` and `heal`, and the code that `soak` also uses.
 
-The path of the report is checked before anything runs.
+Before a run starts, the command checks that it can write the report file.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ FILE = click.Path(dir_okay=False, path_type=Path)
 
 
 def place_for(report: Path | None, *, usual: str) -> Path:
-    """Return the report's path. If *report* is None, use *usual* in the working directory.
+    """Return the report's path. If *report* is None, use the file name *usual*.
 
     Raises:
         UsageError: the file cannot be written.
@@ -87,7 +87,7 @@ def list_experiments() -> int:
 @click.option("--break", "is_broken", is_flag=True,
               help="Change the setup so that a promise must break.")  # fmt: skip
 @click.option("--teaching-pace", "is_paced", is_flag=True,
-              help="Make elections and heartbeats ten times slower, to watch them.")  # fmt: skip
+              help="Slow elections and heartbeats tenfold so that you can watch them.")  # fmt: skip
 @click.option("--report", type=FILE,
               help="File for the report; by default quorate-chaos-NAME.html.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
@@ -143,12 +143,12 @@ def run_experiment(
 def _narrate(told: Told, *, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(told._asdict()))
-    elif not told.is_detail:  # Details are in the report.
+    elif not told.is_detail:  # Lines marked as details appear only in the report.
         click.echo(f"{told.at:+8.2f} s  {told.text}")
 
 
 def refuse(error: QuorateError | TimeoutError) -> int:
-    """Print why the run was not possible. If the target is unavailable, suggest another."""
+    """Print why the run failed to start. If the error is `Unsupported`, suggest --target local."""
     said, instead = str(error), f"--target {LOCAL}"
     if isinstance(error, Unsupported) and instead not in said:
         said += f"; {instead} needs no Docker"
@@ -182,14 +182,14 @@ def _tell(outcome: Outcome, record: Record) -> None:
             click.echo(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
             for each in verdict.witness:
                 click.echo(f"                {witness_told(each)}")
-    # The headline is repeated below the table, because a user first sees the end of the output.
+    # Repeat the verdict below the table, because users look at the end of the output first.
     click.echo(f"\n{headline(record)}\n\n{record.why}")
 
 
 @click.command("heal", short_help="Undo faults left behind by killed runs.")
-@click.option("--down", is_flag=True, help="Also remove the clusters of these runs.")
+@click.option("--down", is_flag=True, help="Also remove the killed runs' Docker clusters.")
 def heal_runs(*, down: bool) -> int:
-    """Undo faults left behind by killed runs, as recorded in the journals of these runs.
+    """Undo the faults that killed runs left behind. Each run lists its faults in a journal file.
 
     Clusters of local processes are stopped. Clusters of containers keep running unless you give
     --down. Runs that are still in progress are left alone. The exit status is 1 if something could

@@ -1,4 +1,4 @@
-"""The checkers: pure functions from a run's evidence to a verdict on one promise."""
+"""The checkers: pure functions that each test the record of a run against one guarantee."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ __all__ = ["CHECKERS", "Checker", "Evidence", "Verdict", "check"]
 
 
 class Checker(NamedTuple):
-    """A promise that can be checked. The docstring of `check` says what must hold."""
+    """A named checker. The docstring of its `check` function states the guarantee it tests."""
 
     name: str
     check: Callable[[Evidence], Verdict]
 
     @property
     def promise(self) -> str:
-        """What must hold, in one sentence."""
+        """The guarantee that this checker tests, in one sentence."""
         return (self.check.__doc__ or "").partition("\n\n")[0]
 
 

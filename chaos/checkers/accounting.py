@@ -18,11 +18,11 @@ class Account:
     acknowledged: Mapping[str, Row]  # The first acknowledgement of each task.
     lost: Sequence[str]  # Acknowledged, but no node knows the task.
     unfinished: Sequence[str]  # Acknowledged and known, but not in a final status.
-    unchecked: Sequence[str]  # Acknowledged, but no node returned the status.
-    unasked: Sequence[str]  # Ended, although every submission of the task was refused.
+    unchecked: Sequence[str]  # Acknowledged, but no node answered the status request.
+    unasked: Sequence[str]  # Reached a final status, although every submission was refused.
 
     def losses(self) -> Iterator[str]:
-        """Say which replies to clients turned out to be wrong, the worst first."""
+        """Yield a message each for lost tasks, unfinished tasks, and refused tasks that ran."""
         if self.lost:
             were = "was" if len(self.lost) == 1 else "were"
             share = f"{len(self.lost)} of {len(self.acknowledged)}"
@@ -40,7 +40,7 @@ class Account:
         parts.append(f"{len(self.unfinished)} have not")
         parts.append(f"{len(self.lost)} {'is' if len(self.lost) == 1 else 'are'} lost")
         if self.unchecked:
-            parts.append(f"the status of {len(self.unchecked)} is unknown because no node answered")
+            parts.append(f"{len(self.unchecked)} could not be checked because no node answered")
         return ", ".join(parts)
 
 

@@ -1,4 +1,4 @@
-"""Evidence: everything that a run recorded for the checkers. Plain data."""
+"""The checkers' input: `Evidence` holds everything that a run recorded, as plain data."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Entry(NamedTuple):
 
     index: int  # type: ignore[assignment]  # Hides tuple.index.
     term: int
-    command: bytes | None  # None for Raft's own entries.
+    command: bytes | None  # None if Raft itself added the entry.
 
 
 class Sight(NamedTuple):
@@ -32,7 +32,7 @@ class Sight(NamedTuple):
     applied_index: int
     state_hash: str
     hears: tuple[str, ...] = ()  # The members that this node heard from in the last second.
-    leader: str | None = None  # The leader that the node knows.
+    leader: str | None = None  # The node that this node believes to be the leader.
 
 
 class Fault(NamedTuple):
@@ -60,9 +60,9 @@ class Evidence:
     # The status of each task after the queues were drained.
     final: Mapping[str, str | None] | None = None
     is_drained: bool = True  # Whether all tasks had time to end.
-    has_all_events: bool = True  # If false, the newest events may be missing.
+    has_all_events: bool = True  # If false, the newest events may be missing from `events`.
     healed: float = 0.0  # When the last fault was undone.
     nodes: Sequence[str] = ()
     workers: Sequence[str] = ()
     worker_runs: Sequence[WorkerRun] = ()
-    floor: int = 1  # With fewer successful requests, the run is inconclusive.
+    floor: int = 1  # The run is inconclusive if fewer than this many requests succeeded.

@@ -1,7 +1,7 @@
 """Checks on leases: fencing tokens, one holder at a time, and the order in which tasks are leased.
 
-The fencing rule is Kleppmann's ("How to do distributed locking", 2016): tokens only increase, and
-nothing is accepted under an older token.
+The fencing rule comes from Kleppmann ("How to do distributed locking", 2016): each new lease has a
+higher token, and a request with an outdated token is refused.
 """
 
 from __future__ import annotations
@@ -53,7 +53,8 @@ def fence(evidence: Evidence) -> Verdict:
         if row.f not in _OUTCOME_VERBS or row.type is not Type.OK or row.value.get("duplicate"):
             continue
         task_id, token = row.args["id"], row.args["lease_token"]
-        by_it = ended.get((task_id, row.index), [])  # The task's events at this log index.
+        # The events that ended a lease of this task at the reply's log index.
+        by_it = ended.get((task_id, row.index), [])
         if row.f == "complete" and task_id in completed:
             by_it = [completed[task_id]]
         if by_it and all(event.lease_token != token for event in by_it):
@@ -83,12 +84,15 @@ def lease(evidence: Evidence) -> Verdict:
     return held(leases) if leases else inconclusive(0, "nothing was leased")
 
 
-WORKER_LOST = "worker lost"  # The reason in a `released` event after the task's worker was lost.
+WORKER_LOST = "worker lost"  # The `error` of a `released` event if the task's worker was lost.
 _TURN_SLACK_MS = 1_000
 
 
 class _Waiting(NamedTuple):
-    """A waiting task. Within a sub-queue, the task whose tuple sorts first is leased next."""
+    """A waiting task. Within a sub-queue, the smallest `_Waiting` tuple is leased next.
+
+    A sub-queue holds the tasks that have the same queue, type and requirements.
+    """
 
     turn_ms: int  # Time at which the wait began, minus five minutes per priority level.
     since: tuple[int, int]  # Log position at which the wait began.
@@ -102,9 +106,10 @@ class _Waiting(NamedTuple):
 def order(evidence: Evidence) -> Verdict:
     """Of the tasks that a worker can run, the one that is next in the queue is leased first.
 
-    Tasks of equal priority are leased first in, first out. A task is leased before one of
-    higher priority only if it has waited five minutes longer for each level of difference. A task
-    whose worker was lost waits for a worker that runs nothing else, and is not part of this order.
+    Tasks of equal priority are leased first in, first out. A task may be leased before a task of
+    higher priority only if it has waited longer, by five minutes for each priority level between
+    them. Tasks whose worker was lost are not checked, because each of them must wait for a worker
+    that runs nothing else.
     """
     asked = _asked(evidence)
     sub_queues: dict[tuple[Any, ...], list[_Waiting]] = defaultdict(list)
@@ -122,7 +127,7 @@ def order(evidence: Evidence) -> Verdict:
             mine = standing.pop(task_id, None)
             first = _first(sub_queues[sub_queue], standing)
             if mine is not None and first is not None and _is_before(first, mine):
-                why = f"task {task_id} was leased before task {first.task_id}, which was next"
+                why = f"task {task_id} was leased, but task {first.task_id} was next in the queue"
                 return broken(leases, why, str(first), str(mine), event)
         elif event.status != "pending" or event.error == WORKER_LOST:
             standing.pop(task_id, None)
@@ -135,7 +140,7 @@ def order(evidence: Evidence) -> Verdict:
             standing[task_id] = waiting
             heapq.heappush(sub_queues[sub_queue], waiting)
     if not leases:
-        return inconclusive(0, "no task with a known submission was leased")
+        return inconclusive(0, "none of the tasks that the recorded clients submitted was leased")
     return held(leases)
 
 
@@ -164,6 +169,6 @@ def _first(sub_queue: list[_Waiting], standing: Mapping[str, _Waiting]) -> _Wait
 def _is_before(one: _Waiting, other: _Waiting) -> bool:
     if one.priority == other.priority:
         return one < other
-    # Tasks of different priorities are compared by time. An event has only the time stamp of its
-    # log entry, which is not exact, so small differences do not count.
+    # Tasks of different priorities are compared by `turn_ms`. That value comes from the time stamp
+    # of a log entry and is only approximate, so ignore differences of up to `_TURN_SLACK_MS`.
     return one.turn_ms + _TURN_SLACK_MS < other.turn_ms

@@ -1,10 +1,12 @@
 """Checks that the requests to each task are linearizable.
 
-There must be an order of the requests that explains every reply and agrees with real time.
+There must be a sequential order of the requests that would produce every recorded reply. If a
+request returned before another began, it must come first in this order.
 
 The check ignores the log indexes in the replies. Each task is checked as a separate object, which
-is enough because linearizability is local (Herlihy and Wing, 1990, theorem 1). The search is Wing
-and Gong's (1993), with Lowe's (2017) cache of configurations already visited.
+is enough because linearizability is local (Herlihy and Wing, 1990, theorem 1). The search for the
+order uses the algorithm of Wing and Gong (1993), and skips configurations that it has already
+visited, as in Lowe (2017).
 """
 
 from __future__ import annotations
@@ -23,7 +25,11 @@ LIVE = frozenset({"scheduled", "blocked", "pending", "processing", "retrying"})
 
 
 class Standing(NamedTuple):
-    """A task's state in this model: `absent`, `live`, `gone`, or its final status."""
+    """A task's state in this checker's model.
+
+    The status is `absent` before the submission, `live` until the task ends, then the task's final
+    status, and `gone` once the task has been removed.
+    """
 
     status: str
     result: str | None = None
@@ -40,7 +46,7 @@ _DONE_UNSEEN = Standing("completed", None)
 
 
 def linearizable(evidence: Evidence) -> Verdict:
-    """One order of all requests to a task explains every reply and agrees with real time."""
+    """The requests to a task appear to run one at a time, in an order consistent with real time."""
     by_task = _by_task(evidence.rows)
     given_up: list[str] = []
     checked = 0
@@ -66,7 +72,7 @@ def linearizable(evidence: Evidence) -> Verdict:
 
 
 def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
-    """Group the rows by task, without failed requests, stale reads and unanswered reads."""
+    """Group the requests by task. Leave out failed requests, stale reads and unanswered reads."""
     by_task: dict[str, list[Row]] = defaultdict(list)
     for row in rows:
         if row.type is Type.FAIL or row.f not in _STEPS:
@@ -80,7 +86,7 @@ def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
 
 
 def _explain(rows: Sequence[Row]) -> bool | None:
-    """Return whether some order explains *rows*, or None if there are too many orders to try."""
+    """Return whether *rows* are linearizable, or None if there are too many orderings to try."""
     are_workers_unseen = all(row.f != "complete" for row in rows)
     certain = 0
     for number, row in enumerate(rows):
@@ -105,15 +111,18 @@ def _explain(rows: Sequence[Row]) -> bool | None:
         for number, row in enumerate(rows):
             if done >> number & 1 or row.invoked > first_return:
                 continue
-            # The first of these states assumes that the task did not change between requests. That
-            # is the most likely case, so push it last and the search tries it first.
+            # The first state in `after` assumes that the task did not change between requests. That
+            # is the most likely case, so push it onto the stack last, to be tried first.
             after = _steps(row, standing, are_workers_unseen=are_workers_unseen)
             stack.extend((done | 1 << number, each) for each in reversed(after))
     return False
 
 
 def _steps(row: Row, standing: Standing, *, are_workers_unseen: bool) -> list[Standing]:
-    """Return the possible states after *row*; the task may change by itself before the request."""
+    """Return the task's possible states after the request *row*.
+
+    This includes cases in which the task changed by itself just before the request.
+    """
     step = _STEPS[row.f]
     value = row.value if row.type is Type.OK else None
     found = []
@@ -125,7 +134,7 @@ def _steps(row: Row, standing: Standing, *, are_workers_unseen: bool) -> list[St
 def _moved(standing: Standing, *, are_workers_unseen: bool) -> tuple[Standing, ...]:
     """Return the states that a task can reach without a client's request.
 
-    A run may fail, a deadline may pass, or the task may be removed.
+    For example, an attempt may fail, a deadline may pass, or the task may be removed.
     """
     if standing is ALIVE:
         return (*_AFTER_LIVE, _DONE_UNSEEN) if are_workers_unseen else _AFTER_LIVE
@@ -134,8 +143,9 @@ def _moved(standing: Standing, *, are_workers_unseen: bool) -> tuple[Standing, .
     return (standing, GONE)
 
 
-# A step takes a request's arguments, its reply (None if unknown) and the task's state before the
-# request. It returns the possible states after the request, or none if the request is impossible.
+# Each function below models one operation. It takes a request's arguments, its reply (None if
+# unknown) and the task's state before the request. It returns the possible states after the
+# request, or an empty list if the request could not have got this reply in that state.
 
 
 def _submit(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
@@ -165,7 +175,7 @@ def _complete(args: Mapping[str, Any], value: Any, before: Standing) -> list[Sta
 
 
 def _settle(_args: Mapping[str, Any], value: Any, before: Standing) -> list[Standing]:
-    """A step for requests whose reply contains the task's new status, such as `cancel`."""
+    """Model an operation, such as `cancel`, whose reply contains the task's new status."""
     after = [ALIVE, *_ENDS.values()] if value is None else [_standing(value.get("status"))]
     if before is ALIVE:
         return after
@@ -198,11 +208,12 @@ _STEPS = {
 
 
 def _smallest(rows: Sequence[Row]) -> Sequence[Row]:
-    """Drop the rows that are not needed to show the contradiction."""
+    """Return a counterexample: drop each row if the remaining rows are still not linearizable."""
     kept = list(rows)
     for row in rows:
         fewer = [each for each in kept if each is not row]
-        # Always keep the submission. Without it, any reply that shows the task would look wrong.
+        # Always keep the submission. Without it, every reply that mentions the task would be a
+        # violation, which would hide the real one.
         if row.f != "submit" and _explain(fewer) is False:
             kept = fewer
     return kept

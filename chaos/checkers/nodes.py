@@ -17,18 +17,18 @@ def replicas(evidence: Evidence) -> Verdict:
     for sight in evidence.sights:
         earlier = first.setdefault(sight.applied_index, sight)
         compared += earlier.node != sight.node
-        # A node is compared with itself too: it may have been restarted in between.
+        # Compare two observations of the same node too, since it may have restarted between them.
         if earlier.state_hash != sight.state_hash:
             nodes = f"{earlier.node} and {sight.node}"
             why = f"{nodes} had different states at index {sight.applied_index}"
             return broken(compared, why, earlier, sight)
     if not compared:
-        return inconclusive(0, "no two nodes were seen at the same index")
+        return inconclusive(0, "no two nodes were seen at the same applied index")
     return held(compared)
 
 
 def raft(evidence: Evidence) -> Verdict:
-    """A term has one leader, a node's term never falls while it keeps its disk, and logs agree."""
+    """Each term has at most one leader, logs agree, and only disk loss can lower a node's term."""
     leaders: dict[int, Sight] = {}
     last: dict[str, Sight] = {}
     checked = 0

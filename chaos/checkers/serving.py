@@ -12,7 +12,7 @@ from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Row, Type
 
 IN_A_ROW = 10
-PROBE = "probe"  # Process name of the writes that test a node after the last fault.
+PROBE = "probe"  # Name prefix of the clients that test each node with writes after the last fault.
 
 
 def liveness(evidence: Evidence) -> Verdict:
@@ -61,7 +61,7 @@ def not_vacuous(evidence: Evidence) -> Verdict:
 
 
 def shown_by_nothing(fault: Fault, asked: Sequence[float]) -> str | None:
-    """Return why *fault* proves nothing, or None if it took effect during traffic.
+    """Return why *fault* tested nothing, or None if it took effect while clients sent requests.
 
     *asked* holds the times at which requests were sent, earliest first.
     """

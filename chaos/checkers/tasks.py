@@ -16,12 +16,14 @@ from quorate.cluster.state_machine.events import Event
 _WAITING = frozenset({"pending", "scheduled", "blocked"})
 _HELD = "processing"
 
-# The legal next statuses of each status; None stands for a task that is not yet submitted.
+# For each status, the statuses that may follow it. None stands for a task that is not yet
+# submitted.
 LEGAL: Mapping[str | None, frozenset[str]] = {
     None: _WAITING,
     "scheduled": frozenset({"pending", "cancelled", "expired"}),
     "blocked": frozenset({"pending", "cancelled", "failed", "expired", "scheduled"}),
-    # A lost worker's late report is accepted until the task has a new lease.
+    # A pending task can end without a new lease: if its worker was declared lost, a late result
+    # from that worker is still accepted until the task is leased again.
     "pending": frozenset({"processing", "cancelled", "expired", "completed", "failed", "retrying"}),
     "processing": frozenset(
         {"processing", "pending", "retrying", "completed", "failed", "cancelled", "expired"}
@@ -37,7 +39,8 @@ LEGAL: Mapping[str | None, frozenset[str]] = {
 def total_queue(evidence: Evidence) -> Verdict:
     """Every acknowledged task ends, and no refused task runs (Jepsen's total-queue).
 
-    A task whose submission has an unknown outcome may have ended or may never have existed.
+    If the outcome of a submission is unknown, the check accepts both that the task ended and that
+    it never existed.
     """
     found = account(evidence)
     count = len(found.acknowledged)
@@ -60,7 +63,7 @@ def total_queue(evidence: Evidence) -> Verdict:
 
 
 def complete_once(evidence: Evidence) -> Verdict:
-    """A task has exactly one accepted completion, in the events and in the replies to clients."""
+    """No task is completed twice, according to both the events and the replies to clients."""
     completed: dict[str, Event] = {}
     twice: dict[str, tuple[Event | Row, ...]] = {}
     for event in evidence.events:
@@ -101,7 +104,7 @@ def idempotent(evidence: Evidence) -> Verdict:
         keys = "1 key was" if len(doubled) == 1 else f"{len(doubled)} keys were"
         why = f"{keys} used for more than one task"
         return broken(len(first), why, *next(iter(doubled.values())))
-    return _held_of(repeats, "repeats of a key")
+    return _held_of(repeats, "requests that repeated an idempotency key")
 
 
 def transitions(evidence: Evidence) -> Verdict:
@@ -140,18 +143,19 @@ def conservation(evidence: Evidence) -> Verdict:
     by_status = Counter(status_of.values())
     if sum(by_status.values()) != submitted:
         return broken(submitted, f"{submitted} tasks submitted, {dict(by_status)} accounted for")
-    if not evidence.has_all_events:  # Tasks may have changed after the last recorded event.
+    # Without the newest events, the last recorded status of a task may be out of date.
+    if not evidence.has_all_events:
         return inconclusive(submitted, "the newest events were not read")
     for task_id, status in evidence.final.items():
         told = status_of.get(task_id)
         is_over = status is None or status in FINAL  # An unfinished task may still change.
         if told is not None and told != status and is_over:
-            return broken(submitted, f"task {task_id} is {status}; its events say {told}")
+            return broken(submitted, f"task {task_id} is {status}, but its events say {told}")
     return _held_of(submitted, "tasks")
 
 
 def monotonic(evidence: Evidence) -> Verdict:
-    """A client never sees an older state than before, on any node: the log index never falls."""
+    """The log index in a client's replies never decreases, even if the client changes nodes."""
     by_process: dict[str, list[Row]] = defaultdict(list)
     for row in evidence.rows:
         if row.type is Type.OK and row.index and not row.args.get("stale"):

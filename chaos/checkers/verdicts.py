@@ -33,21 +33,21 @@ class Verdict(NamedTuple):
     status: Status
     checked: int  # How many items were checked. A `held` verdict needs at least one.
     why: str = ""
-    witness: tuple[Any, ...] = ()  # The rows or events that prove the verdict, as few as possible.
+    witness: tuple[Any, ...] = ()  # The fewest requests or events that justify the verdict.
 
 
 def held(checked: int, why: str = "") -> Verdict:
-    """Nothing contradicts the promise."""
+    """Return the verdict that the checker found no violation."""
     return Verdict(Status.HELD, checked, why)
 
 
 def broken(checked: int, why: str, *witness: Any) -> Verdict:
-    """The promise does not hold, as *witness* shows."""
+    """Return the verdict that the checker found a violation. *witness* is the counterexample."""
     return Verdict(Status.BROKEN, checked, why, witness[:WITNESSES_MAX])
 
 
 def inconclusive(checked: int, why: str, *witness: Any) -> Verdict:
-    """The run does not show whether the promise holds."""
+    """Return the verdict that the run does not show whether the checked guarantee holds."""
     return Verdict(Status.INCONCLUSIVE, checked, why, witness[:WITNESSES_MAX])
 
 

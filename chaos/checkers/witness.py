@@ -1,9 +1,10 @@
-"""Witness: the nodes' logs agree with every reply that a client got.
+"""The `witness` checker: the nodes' logs must agree with every reply that a client got.
 
-The merged log is replayed through a separate state machine. It must contain each acknowledged
-request, at or before the index in the reply. If it contains a request that certainly failed, the
-state machine must have refused that request. If one request returned before another began, the
-first must not have the higher index.
+The checker merges the nodes' logs and replays the result on a new state machine. The merged log
+must contain each acknowledged request, at or before the index in the reply. If the log contains a
+request that certainly failed, the state machine must have refused that request. If one request
+returned before another began, the earlier request must not have a higher log index than the later
+one.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.machine import StateMachine
 
-Deed = tuple[str, str, int | None]  # The verb, the task id, and the lease token if any.
+Deed = tuple[str, str, int | None]  # The operation's name, the task id, and the lease token if any.
 
 _OUTCOME_VERBS = {Complete: "complete", Fail: "fail", Release: "release"}
 _MOVES = {Cancel: "cancel", Retry: "retry"}
@@ -81,7 +82,8 @@ def deed_of(row: Row) -> Deed | None:
 def _complaint(row: Row, found: Sequence[Said]) -> str:
     if row.type is Type.FAIL:
         taken = [said for said in found if said.is_taken and said.is_news]
-        # The cancel or retry in the log may come from another client's request.
+        # A failed cancel or retry may match a log entry from another client's request for the same
+        # task, so such a match is not a violation.
         others = row.f in _MOVES.values()
         return f"{row.f} failed, but is in entry {taken[0].index}" if taken and not others else ""
     if row.type is Type.INFO:
@@ -97,8 +99,8 @@ def _complaint(row: Row, found: Sequence[Said]) -> str:
 def _merge(logs: Mapping[str, Sequence[Entry]]) -> tuple[list[Entry], Verdict | None]:
     """Merge the logs, which must agree where they overlap.
 
-    A log may end with entries that were never committed. Of two entries at one index, only the one
-    of the later term can have been committed.
+    A log may end with entries that were never committed. If two logs have different entries at the
+    same index, keep the entry with the later term, because only that entry can have been committed.
     """
     newest: dict[int, Entry] = {}
     for log in logs.values():
@@ -154,7 +156,7 @@ def _deeds(command: Command[Any], reply: Any) -> Iterator[tuple[Deed, bool]]:
 
 
 def _in_real_time(rows: Sequence[Row]) -> Verdict | None:
-    """Find a request that began after another had returned, but has the lower index."""
+    """Find a request that began after another had returned, but got a lower log index."""
     done = [row for row in rows if row.type is Type.OK and row.index and not row.args.get("stale")]
     done.sort(key=lambda row: row.returned)
     moments = [row.returned for row in done]
@@ -165,6 +167,8 @@ def _in_real_time(rows: Sequence[Row]) -> Verdict | None:
         before = bisect_left(moments, row.invoked)
         if before and row.index < highest[before - 1].index:
             earlier = highest[before - 1]
-            why = f"{row.f} began after a reply with index {earlier.index}, but got {row.index}"
+            why = (
+                f"{row.f} got index {row.index}, but began after a reply with index {earlier.index}"
+            )
             return broken(len(done), why, earlier, row)
     return None

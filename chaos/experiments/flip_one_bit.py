@@ -63,11 +63,11 @@ SHEET = Sheet(
     question="One bit in a node's log is flipped on disk. What happens when the node starts?",
     prediction="Does the node notice? May it drop what it cannot read and continue with the rest?",
     explanation=(
-        "Every record in the log has a checksum. An incomplete record at the end is an"
-        " interrupted write, and the node truncates it. A complete record with a wrong checksum"
-        " may have been acknowledged, so the node refuses to start, and names the file and the"
-        " byte. Once its data directory has been moved away, it starts as a new node. It has no"
-        " vote until the other nodes have sent it the data."
+        "Every record in the log has a checksum. The node treats an incomplete record at the end"
+        " of the log as an interrupted write, and truncates it. A complete record with a wrong"
+        " checksum may have been acknowledged, so the node refuses to start, and names the file"
+        " and the byte. Once the damaged data has been moved away, the node starts with an empty"
+        " disk. It may not vote until the other nodes have sent it the data."
     ),
     method=method,
     broken=Setting(bug="damage-is-cut"),

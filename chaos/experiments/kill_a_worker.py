@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.events import Event
 
 TASKS = 20
 TASK_SECONDS = 0.5
-PATIENCE_SECONDS = 20.0  # More than twice the time that the lease and the tasks need.
+PATIENCE_SECONDS = 20.0  # More than twice the time for the lease to expire and the tasks to run.
 
 
 async def method(lab: Lab) -> None:
@@ -46,10 +46,11 @@ SHEET = Sheet(
     question="A worker is killed while it runs tasks. What happens to the tasks?",
     prediction="How many of the twenty tasks are lost? How many run twice, and after how long?",
     explanation=(
-        "A worker holds its tasks under leases, which its heartbeats renew. A dead worker sends"
-        " no heartbeats, so its session expires and its tasks are released. Each released task then"
-        " runs alone on a worker, because this task may have crashed the first worker. The"
-        " interrupted run counts as a delivery, not as an attempt."
+        "A worker holds its tasks under leases, which its heartbeats renew. A dead worker sends no"
+        " heartbeats, so its session expires and its tasks are released. Each released task then"
+        " runs alone on a worker, because any of these tasks may have crashed the first worker."
+        " The interrupted run is counted in the task's deliveries, but does not use up one of its"
+        " attempts."
     ),
     method=method,
     broken=Setting(workers=1),

@@ -27,7 +27,7 @@ async def method(lab: Lab) -> None:
                 gap if has_ended else f"still no write after {gap.seconds:.2f} s",
                 is_met=gap.seconds <= limit,
             )
-        # The clients continue until there is a leader, so that the whole outage is measured.
+        # Keep the clients running until there is a leader, so that the whole outage is measured.
         await lab.observer.until(
             "a node leads",
             lambda views: any(sight and sight.role == "leader" for sight in views.values()),
@@ -43,15 +43,16 @@ SHEET = Sheet(
         "How long will the cluster go without acknowledging a write? Is an acknowledged task lost?"
     ),
     explanation=(
-        "An acknowledged write is on the disks of a majority, and any two majorities share a"
-        " node, so the new leader has the write too. The dead leader's connections are reset at"
-        " once, so the other nodes need not wait for a timeout. A client with a request in flight"
-        " sends it to another node, with the same id."
+        "An acknowledged write is on the disks of a majority, and any two majorities share a node,"
+        " so the new leader has the write too. The dead leader's connections are reset at once, so"
+        " the other nodes notice its death without waiting for a timeout. A client whose request"
+        " was in flight sends the request again to another node, with the same id."
     ),
     method=method,
     broken=Setting(nodes=2),
     why_broken=(
-        "One of two nodes is not a majority: there is no leader until the other node is back."
+        "In a cluster of two nodes, the survivor is not a majority. So there is no leader until"
+        " the killed node is back."
     ),
     reason="the other two nodes had every acknowledged task, and elected a new leader",
     reason_broken=(

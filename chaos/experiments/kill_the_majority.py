@@ -51,15 +51,15 @@ SHEET = Sheet(
         "The last node cannot know whether the other two are dead or still serve clients behind a"
         " broken network. So it accepts no writes, and answers only clients that accept stale"
         " reads. When one of the other nodes is back with its disk, there is a majority again, and"
-        " it has every acknowledged write."
+        " at least one of the two running nodes has every acknowledged write."
     ),
     method=method,
     broken=Setting(are_disks_kept=False),
     why_broken=(
-        "Two nodes come back with empty disks. Writes that only they had stored are lost, so"
-        " their votes must not count, and without those votes there is no majority. The cluster"
-        " stops rather than continue without acknowledged data."
+        "Two nodes come back with empty disks. They may have been the only nodes that stored some"
+        " acknowledged writes, so they are not allowed to vote. Without their votes there is no"
+        " majority. The cluster stops, because continuing could silently lose acknowledged data."
     ),
-    reason="one node alone accepts no writes, and the other two came back with their disks",
+    reason="the last node accepted no writes until the other two came back with their data",
     reason_broken="two of three nodes came back with empty disks, so the cluster stopped",
 )

@@ -54,10 +54,10 @@ SHEET = Sheet(
         "For how long do two nodes claim to lead? What does the old leader answer its clients?"
     ),
     explanation=(
-        "A leader steps down after a second without replies from a majority. Writes that it accepts"
-        " in this second are not committed, because a majority must store an entry first. The other"
-        " nodes elect a leader for a later term, and the old one follows it when the partition"
-        " heals."
+        "A leader steps down after a second without replies from a majority. It cannot commit the"
+        " writes that it accepts during that second, because an entry is committed only when a"
+        " majority has stored it. The other nodes elect a leader for a later term, and the old"
+        " leader becomes a follower of the new one when the partition heals."
     ),
     method=method,
     broken=Setting(bug="leader-never-falls-back"),

@@ -58,9 +58,9 @@ async def method(lab: Lab) -> None:
 
 
 async def _log(lab: Lab, node: str) -> dict[int, Any]:
-    """Return the log entries that *node* shows, by index.
+    """Return the log entries from *node*'s `/cluster/log`, by index.
 
-    How long a commit took is left out, because only the leader that committed the entry knows it.
+    `commit_seconds` is cleared, because only the leader that committed an entry knows that value.
     """
     first = (await lab.page(node, "/cluster/log?limit=1"))["first"]
     page = await lab.page(node, f"/cluster/log?from={first}&limit={PAGE_ENTRIES}")
@@ -89,7 +89,7 @@ SHEET = Sheet(
         "There is one replicated log, and each node stores a copy of it. An entry is acknowledged"
         " once a majority has stored it, and it has the same index on every node. The state"
         " depends on the log alone, never on a clock or on random numbers. So equal logs give"
-        " equal states, and comparing hashes shows it."
+        " equal states, which the experiment checks by comparing the nodes' state hashes."
     ),
     method=method,
     broken=Setting(bug="clock-of-its-own"),

@@ -1,4 +1,4 @@
-"""The network is partitioned: first one node from the others, then one half from the other."""
+"""Two network partitions: first one node is cut off, then the cluster is split into two groups."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ RECOVERY_SECONDS = 4.0  # Time limit for the larger side to elect a leader and a
 
 async def method(lab: Lab) -> None:
     leader = await lab.observer.leader()
-    lab.say(f"steady state: {leader} leads {len(lab.target.nodes)} nodes; clients on every node")
+    lab.say(f"steady state: {leader} leads {len(lab.target.nodes)} nodes; each node has clients")
     async with lab.traffic(clients=2 * len(lab.target.nodes)):
         await asyncio.sleep(1.5)
         follower = next(node for node in lab.target.nodes if node != leader)
@@ -89,17 +89,17 @@ SHEET = Sheet(
     explanation=(
         "A node cannot tell whether the other nodes are dead or only unreachable. If both sides"
         " accepted writes, their states would diverge. So only a side with more than half of all"
-        " nodes continues, and only one side can be so large. The other side refuses writes, and"
-        " catches up when the network is repaired."
+        " nodes continues, and there can be at most one such side. The other side refuses writes,"
+        " and catches up when the network is repaired."
     ),
     method=method,
     setting=Setting(nodes=5),
     broken=Setting(nodes=4),
     why_broken=(
-        "Two of four nodes are not a majority, so neither side may continue. Four nodes, like"
-        " three, survive the loss of only one: the fourth is one more host that can fail, and adds"
-        " no fault tolerance."
+        "Two of four nodes are not a majority, so neither side may continue. A cluster of four"
+        " nodes survives the loss of only one node, just like a cluster of three. The fourth node"
+        " adds no fault tolerance, and is one more host that can fail."
     ),
     reason="the side with more than half of the nodes continued",
-    reason_broken="neither half of four nodes is a majority, so no side accepted writes",
+    reason_broken=("neither side accepted writes, because two of four nodes are not a majority"),
 )

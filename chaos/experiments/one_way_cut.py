@@ -28,15 +28,16 @@ SHEET = Sheet(
     question="The leader's heartbeats arrive, but it gets no replies. Does any node notice?",
     prediction="The followers still hear from their leader. Will they elect another one?",
     explanation=(
-        "Followers that get heartbeats start no election. So the leader itself must notice: it"
-        " checks that a majority replies, and steps down after a second without those replies."
+        "Followers that get heartbeats start no election. So the leader itself must notice the"
+        " fault. It steps down when it has had no replies from a majority for a second."
     ),
     method=method,
     broken=Setting(bug="leader-never-falls-back"),
     why_broken=(
         "The leader does not step down. It accepts requests that it can never commit, so its"
-        " clients wait until the network is repaired. The other nodes elect a new leader only"
-        " because the old one closes connections on which it has received nothing for two seconds."
+        " clients wait until the network is repaired. The old leader does close each connection on"
+        " which it has received nothing for two seconds. Only then do the other nodes elect a new"
+        " leader."
     ),
     reason="the leader got no replies and stepped down, and another node took over",
     reason_broken="the leader got no replies but did not step down, so its clients waited",

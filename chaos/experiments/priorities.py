@@ -23,7 +23,8 @@ async def method(lab: Lab) -> None:
     async with within(PATIENCE_SECONDS, "the worker is busy"):
         await lab.seen(lambda event: _is(event.kind, "leased", event.task_id, busy.args["id"]))
     lab.say("steady state: a long task keeps the only worker busy, so new tasks wait")
-    # The least urgent tasks arrive first: by time of arrival alone, they would run first.
+    # In each round, submit the lowest priority first, so that the order of arrival differs from the
+    # order of priority.
     priority_of: dict[str, int] = {}
     for _ in range(OF_EACH):
         for priority in PRIORITIES.values():
@@ -65,7 +66,7 @@ def _leased(lab: Lab, ids: dict[str, int]) -> list[str]:
 
 
 def _runs(priorities: list[int]) -> str:
-    """Return the sequence as run lengths, such as `12 critical, 12 high`."""
+    """Summarise consecutive equal priorities, for example as `12 critical, 12 high`."""
     names = {level: name for name, level in PRIORITIES.items()}
     runs = [f"{len(list(run))} {names[level]}" for level, run in groupby(priorities)]
     return ", ".join(runs[:8]) + (", …" if len(runs) > 8 else "")
@@ -88,7 +89,9 @@ SHEET = Sheet(
     method=method,
     setting=Setting(workers=1, slots=1),
     broken=Setting(workers=1, slots=1, bug="priorities-ignored"),
-    why_broken="Only the time of arrival decides: priorities are stored and then ignored.",
+    why_broken=(
+        "With this bug, priorities are stored but ignored, so tasks run in order of arrival."
+    ),
     reason="the most urgent tasks ran first",
     reason_broken="priorities were ignored, and the tasks ran in the order of arrival",
 )

@@ -42,17 +42,18 @@ SHEET = Sheet(
     question="All nodes and workers die at the same moment. What is left when they restart?",
     prediction="A task was acknowledged a millisecond earlier. Where was it stored?",
     explanation=(
-        "A task is acknowledged only when it is on the disks of a majority. After the restart, each"
-        " node reads its log, the nodes elect a leader, and all committed entries are applied"
-        " again in the same order, which gives the same state. A kill is not a power cut, though:"
-        " data that a killed process has written remains in the operating system's memory."
-        " `tests/crash` tests power cuts, on a file system of its own."
+        "A task is acknowledged only when it is on the disks of a majority. After the restart,"
+        " each node reads its log, the nodes elect a leader, and all committed entries are applied"
+        " again in the same order, which gives the same state. Killing processes is milder than a"
+        " power cut, because data that was written but not synced survives in the operating"
+        " system's cache. The tests in `tests/crash` cover power cuts, using a file system of"
+        " their own."
     ),
     method=method,
     broken=Setting(bug="flush-forgotten"),
     why_broken=(
-        "The log is written through a buffer in the process, and replies do not wait until it is"
-        " flushed: the last acknowledged tasks are lost with the processes."
+        "With this bug, each node buffers its log writes in memory, and replies before the buffer"
+        " is flushed. So the last acknowledged tasks are lost when the processes die."
     ),
     reason="every acknowledged task was on the disks of a majority",
     reason_broken="tasks were acknowledged before they were on disk",

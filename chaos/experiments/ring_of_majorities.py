@@ -1,4 +1,4 @@
-"""Five nodes in a ring: each reaches only its two neighbours, so each sees its own majority."""
+"""Five nodes in a ring: each reaches only its two neighbours, so each sees a different majority."""
 
 from __future__ import annotations
 
@@ -54,17 +54,17 @@ SHEET = Sheet(
     ),
     explanation=(
         "The leader and its neighbours are three of five nodes, so they continue to serve. The"
-        " other two hear no leader, but they ask for pre-votes before they start an election. A"
-        " neighbour that hears the leader refuses, so the term does not rise. Clients of these two"
-        " nodes get errors until the network is repaired."
+        " other two hear no leader, but they ask for pre-votes before they start an election."
+        " Nodes that still hear the leader refuse the pre-vote, so the term does not rise. Clients"
+        " of the two nodes without a leader get errors until the network is repaired."
     ),
     method=method,
     setting=Setting(nodes=5),
     broken=Setting(nodes=5, bug="no-pre-vote"),
     why_broken=(
-        "A node that hears no leader starts an election at once, in a new term, and again when it"
-        " gets no votes. Its term keeps rising, and once the network is repaired, that term forces"
-        " a healthy leader to step down."
+        "Without pre-votes, a node that hears no leader starts an election in a new term, and"
+        " starts another each time it fails to win. Its term keeps rising, and once the network is"
+        " repaired, that term forces a healthy leader to step down."
     ),
     reason="the leader and its two neighbours are a majority, and the others started no election",
     reason_broken="nodes that could not hear the leader started one election after another",

@@ -63,7 +63,7 @@ SHEET = Sheet(
     ),
     method=method,
     broken=Setting(is_operator_patient=False),
-    why_broken="All nodes are restarted at once, so there is no cluster until a majority is back.",
+    why_broken="All nodes are restarted at once, so writes stop until a majority is back.",
     reason="only one node was restarted at a time, and the leader handed over before it stopped",
     reason_broken="writes stopped, because all nodes were restarted at once",
 )

@@ -18,7 +18,7 @@ AT_ONCE = 10
 TASK_SECONDS = 0.5
 WATCHED_SECONDS = 5.0
 MORE_WORKERS = 3
-TIMES_AS_MANY = 1.8  # Five workers could do 2.5 times as much as two.
+TIMES_AS_MANY = 1.8  # The required speedup. Ideally, five workers are 2.5 times as fast as two.
 PATIENCE_SECONDS = 60.0
 
 
@@ -38,7 +38,7 @@ async def method(lab: Lab) -> None:
     newcomers = await lab.add_workers(MORE_WORKERS)
     after = await _rate(lab, ids)
     lab.expect(
-        f"the completion rate is at least {TIMES_AS_MANY} times as high",
+        f"the completion rate is at least {TIMES_AS_MANY} times as high as before",
         f"{before:.1f}/s, then {after:.1f}/s",
         is_met=after >= TIMES_AS_MANY * before,
     )

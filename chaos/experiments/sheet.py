@@ -1,4 +1,4 @@
-"""The definition of an experiment: its question, its method and the promises that must hold."""
+"""The definition of an experiment: its question, its steps and the checkers that must pass."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.setting import USUAL, Setting
 
-# Two promises are left out. "witness" needs the nodes' logs, which a run on real processes does not
-# read. "idempotent" needs repeated requests, which only some experiments send.
+# The checkers that an experiment must pass by default. Two are left out: "witness" needs the nodes'
+# logs, which a run on real processes does not read, and "idempotent" needs repeated requests, which
+# only some experiments send.
 PROMISES = tuple(
     checker.name for checker in CHECKERS if checker.name not in ("witness", "idempotent")
 )
@@ -28,7 +29,7 @@ class Sheet(NamedTuple):
     why_broken: str
     setting: Setting = USUAL
     promises: tuple[str, ...] = PROMISES
-    # The reason for the result as a clause, such as "the others elected a new leader". Reports show
-    # it as a sentence beside the verdict.
+    # A short reason for the result, such as "the other nodes elected a new leader". Reports add a
+    # capital letter and a full stop, and show it beside the verdict.
     reason: str = ""
     reason_broken: str = ""

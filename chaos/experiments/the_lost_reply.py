@@ -53,14 +53,14 @@ async def method(lab: Lab) -> None:
 
 
 async def _repeat_an_answered_request(lab: Lab, node: str) -> None:
-    """Check that a key is recognised when no reply is lost, which must hold in every setting."""
+    """Repeat a request with its idempotency key, without a fault. This works even with --break."""
     key = {"idempotency_key": f"rehearsal-{new_id()}"}
     rows = [await _repeat(lab, node, key) for _ in range(2)]
     lab.say(f"first, without a fault: a request is repeated with its key. Reply: {told(rows[1])}")
 
 
 async def _repeat(lab: Lab, node: str, key: dict[str, str]) -> Row:
-    """Send the same order as a new request: only a key marks it as a repeat."""
+    """Submit the order again with a new task id, so that only *key* can identify it as a retry."""
     return await lab.submit(Process(f"again-{new_id()}"), node, data="one order, please", **key)
 
 
@@ -71,9 +71,9 @@ SHEET = Sheet(
     prediction="What does the client know when the connection breaks? Is it safe to retry?",
     explanation=(
         "A client that gets no reply cannot know whether its request was lost or only the reply,"
-        " and no protocol can change that. It can mark the retry as the same request, with an"
-        " idempotency key or with a task id that it chose. Keys and task ids are part of the"
-        " replicated state, so every node recognises the retry."
+        " and no protocol can change that. But the client can mark its retry as a repeat of the"
+        " first request, with an idempotency key or with a task id that it chose. Keys and task"
+        " ids are part of the replicated state, so every node recognises the retry."
     ),
     method=method,
     promises=(*PROMISES, "idempotent"),

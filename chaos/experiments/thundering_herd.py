@@ -48,7 +48,7 @@ async def method(lab: Lab) -> None:
 
 
 async def _wave(lab: Lab, wave: int) -> list[Row]:
-    """Submit from all clients at once; each sends one request, through one node."""
+    """Let all clients submit one task each at the same time, spread evenly over the nodes."""
     nodes = lab.target.nodes
     began = lab.now()
     rows = await asyncio.gather(
@@ -67,9 +67,9 @@ SHEET = Sheet(
     prediction="How long does the slowest client wait? Does the leader still reach its followers?",
     explanation=(
         "Requests that arrive together are batched: one log entry, one disk sync, one round trip"
-        " to the followers. Requests beyond the limit are refused at once with 429, and certainly"
-        " did not happen. Raft's own messages are never refused, and never wait behind client"
-        " requests."
+        " to the followers. If too many requests are waiting, further ones are refused at once"
+        " with 429 and have no effect. Raft's own messages are never refused, and never wait"
+        " behind client requests."
     ),
     method=method,
     broken=Setting(bug="apply-holds-the-loop"),
@@ -78,5 +78,5 @@ SHEET = Sheet(
         " harm, but in a burst each one waits for all earlier ones, and the heartbeats wait too."
     ),
     reason="the cluster stayed stable, because requests that arrive together share one disk write",
-    reason_broken="each submission blocked its node for 20 ms, so all others had to wait",
+    reason_broken="each submission blocked its node for 20 ms, so all other requests had to wait",
 )

@@ -63,8 +63,9 @@ SHEET = Sheet(
     explanation=(
         "Leases expire by the cluster's clock, and a frozen worker sends no heartbeats. So its"
         " task is leased to another worker, under a higher token. When the first worker continues,"
-        " it reports its result with the old token, and the cluster refuses it with 409. Your own"
-        " storage can use the same token to refuse outdated writes."
+        " it reports its result with the old token, and the cluster refuses it with 409. A"
+        " database that your handlers write to can check the same token to refuse writes from an"
+        " outdated lease."
     ),
     method=method,
     broken=Setting(workers=1),

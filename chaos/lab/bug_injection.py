@@ -1,9 +1,10 @@
 """Run a node with a planted bug: `python -m quorate.chaos.lab.bug_injection BUG node …`.
 
-Only experiments use this; the product has no such switch. Each bug removes one rule, and the
-experiment shows what breaks without it. BUG is one of the simulation's bugs or one of `LESSONS`.
-The simulation does not have the bugs in `LESSONS`. Some of them only change the speed or the order
-of tasks. The others need real processes, each with its own clock and memory.
+Only experiments use this module. A normal node has no option that plants bugs. Each bug disables
+one of the node's safeguards, and the experiment shows what goes wrong without it. BUG names either
+one of the simulation's bugs or a bug in `LESSONS`. The bugs in `LESSONS` are not simulated, because
+they either change only the speed or the order of tasks, or need real processes with separate clocks
+and memory.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def _flush_forgotten(stack: ExitStack) -> None:
 
 
 def _apply_holds_the_loop(stack: ExitStack) -> None:
-    """Block the event loop while a submission is applied, as a network request would."""
+    """Block the event loop while a submission is applied, as a blocking network call would."""
 
     def make(original: Any) -> Any:
         def submit(state: Any, command: commands.Submit) -> Any:

@@ -1,4 +1,4 @@
-"""The test cluster: a running target, one clock, and a record of what was observed.
+"""The test cluster: running nodes and workers, one clock, and a record of what was observed.
 
 This module injects no faults and sends no requests: `faults.py` and `lab.py` do. Everything that a
 `TestCluster` opens is closed when its context ends, also after an error.
@@ -29,14 +29,14 @@ from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.send_once import send_once
 from quorate.gateway.schema import positions
 
-EVENTS_PATIENCE_SECONDS = 300.0  # The event stream must survive times when no node is up.
+EVENTS_PATIENCE_SECONDS = 300.0  # How long the event stream keeps reconnecting while no node is up.
 SEEN_SECONDS = 60.0  # Default time to wait for an event.
 SESSIONS_SECONDS = 0.5  # How often the workers' session ids are read.
 PAGE_SECONDS = 5.0  # Timeout for a GET request that a node answers from its own state.
 
 
 class Told(NamedTuple):
-    """A line of the output: its time, in seconds since the start, and its text."""
+    """One line of a run's output, with its time in seconds since the run began."""
 
     at: float
     text: str
@@ -58,7 +58,7 @@ class TestCluster:
     target: Target
     narrate: Callable[[Told], None] = lambda _told: None
     seed: int = 0
-    setting: Setting = USUAL  # The setting that the target was created with.
+    setting: Setting = USUAL  # The parameters that `target` was created with.
     recorder: Recorder = field(init=False)
     story: list[Told] = field(default_factory=list)
     expectations: list[Expectation] = field(default_factory=list)
@@ -103,7 +103,7 @@ class TestCluster:
 
     @property
     def lookout(self) -> Observer:
-        """The observer, under the name that experiments written for Quorate 0.1.0 use."""
+        """An alias of `observer`, for experiments that were written for Quorate 0.1.0."""
         return self.observer
 
     def now(self) -> float:
@@ -164,7 +164,7 @@ class TestCluster:
         raise TimeoutError(f"the event stream ended early: {self._events_ended}")
 
     async def _follow(self) -> None:
-        """Read all events. If the stream ends early, record why and end every wait for an event."""
+        """Read all events. If the stream ends early, record why and make `seen` calls fail."""
         try:
             await self._read_events()
         except Exception as error:
@@ -200,7 +200,7 @@ class TestCluster:
             before = dict(after)
 
     async def _name_workers(self) -> None:
-        """Record each worker's session id, because a restarted worker gets a new one."""
+        """Keep polling the workers' session ids, because a restarted worker gets a new id."""
         while True:
             for name in self.target.workers:
                 session = await asyncio.to_thread(self.target.session_of, name)
@@ -211,10 +211,10 @@ class TestCluster:
 
 @asynccontextmanager
 async def within(seconds: float, what: str) -> AsyncIterator[None]:
-    """Limit the duration of this context.
+    """Give the `async with` block a time limit of *seconds*.
 
     Raises:
-        TimeoutError: it took longer; the message says *what* did not happen.
+        TimeoutError: the block took longer. The message includes *what*, the awaited condition.
     """
     try:
         async with asyncio.timeout(seconds):

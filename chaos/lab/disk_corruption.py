@@ -1,6 +1,6 @@
 """Damage the disk of a stopped node, and move damaged data away.
 
-This is also a program, so that it can run in the container that has the disk:
+The module can also be run as a program, inside a container that mounts the node's disk. The command
 `python -m quorate.chaos.lab.disk_corruption flip|aside DIRECTORY [KIND]` prints what it did. If
 there is no file to damage, it prints one line to standard error and exits with status 2.
 """
@@ -19,8 +19,8 @@ ASIDE = ".aside-"
 def flip_bit(directory: Path, kind: Kind) -> str:
     """Flip a bit in the middle of the oldest log file, or of the newest snapshot.
 
-    The middle was durable long before the node stopped, so the node cannot mistake the damage for
-    an interrupted write. Flipping the same bit again undoes it.
+    The middle of the file was synced long before the node stopped, so the node cannot mistake the
+    damage for an interrupted write. Flipping the same bit again repairs the file.
 
     Returns:
         The file's name and the position of the byte, such as `00000001.log, byte 4711`.

@@ -1,4 +1,4 @@
-"""Fault injection: each fault is a context manager that undoes the fault at its end.
+"""Fault injection: context managers that inject a fault on entry and undo it on exit.
 
 Builds on `cluster.py`. Each fault has a counter of its effect, such as dropped packets. If a fault
 had no effect, the run is inconclusive.
@@ -54,7 +54,7 @@ class FaultInjector(TestCluster):
     async def impaired(
         self, name: str, target: str, impairing: Coroutine[Any, Any, None]
     ) -> AsyncIterator[None]:
-        """Impair links by awaiting *impairing*. Repair all links when the context ends.
+        """Await *impairing*, which injects a network fault. Repair all links on exit.
 
         Because the repair affects all links, only one such context can be open at a time.
         """
@@ -69,7 +69,10 @@ class FaultInjector(TestCluster):
 
     @asynccontextmanager
     async def unplugged(self, node: str, *, changed_address: bool = False) -> AsyncIterator[None]:
-        """Disconnect *node* from the other nodes; with *changed_address*, it gets a new address."""
+        """Disconnect *node* from the other nodes while the context is open.
+
+        If *changed_address* is true, the node is reconnected with a new address.
+        """
 
         async def count_effect() -> int:
             return int(self.target.is_disconnected(node))
@@ -139,7 +142,7 @@ class FaultInjector(TestCluster):
 
     @asynccontextmanager
     async def damaged(self, node: str, kind: Kind) -> AsyncIterator[str]:
-        """Kill a node and flip one bit on its disk; yield the file and the position.
+        """Kill a node and flip one bit on its disk. Yield the file name and the byte's offset.
 
         When the context ends, the damaged data is moved away, as the node's error message demands,
         and the node starts with an empty disk.
@@ -156,7 +159,8 @@ class FaultInjector(TestCluster):
             return int(bool(place))
 
         async def undo() -> None:
-            # The node may be in a restart loop, because it refuses to start with the damaged data.
+            # Kill the node again. It refuses to start with the damaged data, so it may be in a
+            # restart loop.
             await self.target.kill(node)
             if place:
                 await self._put_disk_aside(node)
@@ -170,11 +174,11 @@ class FaultInjector(TestCluster):
 
     @asynccontextmanager
     async def replies_lost(self, node: str) -> AsyncIterator[tuple[RecordingClient, Relay]]:
-        """Start a relay in front of *node*'s gateway that forwards requests but holds back replies.
+        """Start a TCP relay to *node*'s gateway. It forwards requests but holds back replies.
 
-        Yields a client that uses the relay, and the relay. The relay's `reset` breaks the
-        connections, and the held replies are lost. When the context ends, the relay forwards
-        everything again.
+        Yields `(client, relay)`, where the client connects through the relay. Call `relay.reset()`
+        to break the connections, which discards the held replies. When the context ends, the relay
+        forwards everything again.
         """
         injected = self.now()
         relay = await Relay.start(urlsplit(self.target.urls[node]).netloc)
@@ -212,8 +216,8 @@ class FaultInjector(TestCluster):
     ) -> AsyncIterator[None]:
         """Inject a fault by awaiting *injecting*. At the end, count its effect and undo it.
 
-        *undo* always runs, even if the injection failed or the effect cannot be counted. So it must
-        be safe to run when there is nothing to undo.
+        *undo* always runs, even if the injection failed or the effect cannot be counted. So *undo*
+        must be safe to run when there is nothing to undo.
         """
         injected = self.now()
         self.say(f"fault begins: {name}, {target}{f' ({said})' if said else ''}")

@@ -1,7 +1,7 @@
 """Make sure that faults are undone.
 
-A run that is asked to stop undoes its own faults. The faults of a killed run are undone from its
-journal.
+A run that is asked to stop undoes its own faults. If a run is killed, `heal` later reads the run's
+undo journal and undoes the faults listed there.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)  # SIGHUP: the terminal
 
 
 def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
-    """Run *main*. Any of `SIGNALS` cancels it, so that its `finally` blocks undo the faults.
+    """Run *main*, and cancel it on any of `SIGNALS`, so that its `finally` blocks undo faults.
 
     A second signal ends the run at once, and the remaining faults are undone when Python exits.
 
@@ -60,16 +60,18 @@ def run_to_the_end(main: Coroutine[Any, Any, T]) -> T:
 def heal(left: Left, *, is_going: bool) -> list[str]:
     """Undo the faults that a killed run left, and return a line for each.
 
-    Also remove the cluster if *is_going* is set, or if its nodes need the killed run's process.
+    A cluster of local processes is always stopped, because it cannot work without the killed
+    process. A Docker cluster is removed only if *is_going* is set.
 
     Raises:
-        Unsupported: the target's platform is not available; the journal is kept.
+        Unsupported: the run used Docker, which is not available now. The journal is kept.
     """
     return _HEALERS[left.about["target"]](left, is_going=is_going)
 
 
 def _heal_local(left: Left, *, is_going: bool) -> list[str]:
-    del is_going  # Always stop the nodes, because their relays ran in the killed process.
+    # Always stop the nodes, because the TCP relays between them died with the killed run.
+    del is_going
     return local.heal(left)
 
 

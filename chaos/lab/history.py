@@ -1,11 +1,12 @@
 """A history: the requests that clients sent and the replies they got, one row per request.
 
-This module has plain data, and functions that measure it. All times of a history are readings of
-one monotonic clock, in seconds.
+This module defines the rows, and functions that compute outages and latencies from them. All times
+of a history are readings of one monotonic clock, in seconds.
 
 The outcomes of requests have Jepsen's names: a request with `ok` took effect, one with `fail`
-certainly did not, and one with `info` may have taken effect. After an `info`, the process sends no
-more requests, and a new process takes its place.
+certainly did not, and one with `info` may have taken effect. As in Jepsen, a "process" is one
+logical client. After an `info`, that process sends no more requests, and the client continues under
+a new process name.
 """
 
 from __future__ import annotations
@@ -31,9 +32,10 @@ class Type(StrEnum):
 class Row(NamedTuple):
     """One request, from the call to the reply.
 
-    `f` is the operation as the API names it: `submit task complete fail cancel retry lease …`.
-    `args` are its arguments. `value` is the reply: the relevant fields for `ok`, the error code for
-    `fail`. `index` is the log index in the reply, 0 if there was none.
+    `f` is the operation as the API names it: `submit task complete fail cancel retry lease
+    …`. `args` are its arguments. `value` holds the relevant fields of the reply if the outcome is
+    `ok`, and the error code if it is `fail`. `index` is the log index in the reply, 0 if there was
+    none.
     """
 
     process: str
@@ -49,7 +51,11 @@ class Row(NamedTuple):
 
     @property
     def task_id(self) -> str | None:
-        """The id of the task. If an idempotency key was repeated, this is the id in the reply."""
+        """The id of the task that this request is about.
+
+        For a successful submission, this is the id in the reply. It differs from the submitted id
+        if the request repeated an idempotency key.
+        """
         if self.f == "submit" and self.type is Type.OK and "id" in self.value:
             return str(self.value["id"])
         return self.args.get("id")
@@ -59,7 +65,7 @@ _RETURNED = Row._fields.index("returned")
 
 
 class Recorder:
-    """Collects rows as requests end."""
+    """Builds a history by adding a row whenever a request ends."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
@@ -91,7 +97,7 @@ class Recorder:
 
 
 def successor(process: str) -> str:
-    """Return the name of the process that replaces *process* after an `info`."""
+    """Return the new name for the client *process* after a request with an unknown outcome."""
     name, _, number = process.partition(PROCESS_NUMBER)
     return f"{name}{PROCESS_NUMBER}{int(number or 0) + 1}"
 
@@ -127,7 +133,8 @@ def _invoked(row: Row) -> float:
 
 
 FOREVER = float("inf")
-PAUSE_SECONDS = 0.5  # A longer pause between requests counts as idle time, not as an outage.
+# If clients send nothing for longer than this, the pause does not count as an outage.
+PAUSE_SECONDS = 0.5
 
 
 class Gap(NamedTuple):
@@ -155,8 +162,8 @@ def longest_gap(rows: Iterable[Row], since: float, until: float) -> Gap:
 def longest_outage(rows: Iterable[Row]) -> Gap | None:
     """Return the longest period in which clients sent submissions but got no acknowledgement.
 
-    Unlike `longest_gap`, it leaves out the time in which no client tried. Returns None if no client
-    ever tried.
+    Unlike `longest_gap`, this ignores periods in which no client was submitting. Returns None if
+    there were no submissions at all.
     """
     asked = sorted((row for row in rows if row.f == "submit"), key=_invoked)
     if not asked:
@@ -173,7 +180,10 @@ def longest_outage(rows: Iterable[Row]) -> Gap | None:
 
 
 def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
-    """Yield the periods between *begin* and *end* in which clients tried without a long pause."""
+    """Yield the periods between *begin* and *end* in which clients kept sending submissions.
+
+    A pause longer than `PAUSE_SECONDS` ends a period.
+    """
     since = until = -FOREVER
     for row in asked:
         if row.returned <= begin or row.invoked >= end:
@@ -197,5 +207,5 @@ def duration(seconds: float) -> str:
 
 
 def slowest(rows: Iterable[Row]) -> float:
-    """Return the duration of the slowest request, with any outcome; 0 if there are none."""
+    """Return the duration of the slowest request, successful or not, or 0 if *rows* is empty."""
     return max((row.returned - row.invoked for row in rows), default=0.0)

@@ -1,7 +1,8 @@
 """`Lab` runs a test cluster, sends it client traffic, and injects temporary faults.
 
-Experiments use only this module's `Lab`, so they run on every target. Every fault is undone when
-its context ends, also after an error. Builds on `cluster.py` and `faults.py`.
+Experiments reach the cluster only through `Lab`, so the same code runs on local processes and in
+Docker. Every fault is undone when its context ends, also after an error. Builds on `cluster.py` and
+`faults.py`.
 """
 
 from __future__ import annotations
@@ -28,11 +29,12 @@ START_SECONDS = 60.0  # How long a started node may take to answer.
 DRAIN_SECONDS = 60.0
 EVENTS_SECONDS = 20.0
 SERVE_SECONDS = 20.0  # How long a node may refuse writes after the last fault was undone.
-DEPOSED_SECONDS = 2.0  # A leader without a majority steps down after 1 s.
+DEPOSED_SECONDS = 2.0  # Time limit for an isolated leader to step down. It should need 1 s.
 LOOK_SECONDS = 0.1
 JOIN_SECONDS = 60.0
 AT_ONCE = 50  # How many tasks are read at once to get their final status.
-_DRAIN, _MARKER = "drain", "marker"  # The lab's own clients; their requests are not evidence.
+# Names of the lab's internal clients. The checkers do not see their requests.
+_DRAIN, _MARKER = "drain", "marker"
 
 
 @dataclass
@@ -40,7 +42,8 @@ class Lab(FaultInjector):
     """The API that experiments use to send traffic, inject faults and observe the cluster."""
 
     final: dict[str, str | None] | None = None  # Status of each task; None before it is read.
-    markers: set[str] = field(default_factory=set)  # The lab's own tasks, which are not evidence.
+    # Ids of the marker tasks that `_see_events` submits. The checkers do not see them.
+    markers: set[str] = field(default_factory=set)
     is_drained: bool = False  # See `Evidence`.
     has_all_events: bool = False
     start_seconds: ClassVar[float] = START_SECONDS
@@ -49,7 +52,7 @@ class Lab(FaultInjector):
     async def traffic(
         self, *, clients: int = 4, pause: float = 0.03, nodes: Sequence[str] = (), **task: Any
     ) -> AsyncIterator[None]:
-        """Run clients that submit, read and sometimes cancel tasks, each through one node."""
+        """Run clients that submit, read and sometimes cancel tasks. Each client uses one node."""
         among = nodes or self.target.nodes
         running = [
             asyncio.create_task(
@@ -117,7 +120,8 @@ class Lab(FaultInjector):
     async def settle(self) -> None:
         """Wait until every node serves and all tasks have ended, then read all remaining events.
 
-        If the nodes do not serve again, the tasks are still read, so that lost tasks are found.
+        If the nodes do not serve again, this still tries to read the status of each task, so that
+        the checkers can find lost tasks.
 
         Raises:
             TimeoutError: the cluster did not recover in time; the message says what is missing.
@@ -165,7 +169,7 @@ class Lab(FaultInjector):
     async def _drain(self) -> None:
         """Wait until every task that may exist has ended, and record its final status."""
         rows = self.recorder.history()
-        # Include failed submissions: their tasks must not exist.
+        # Also look up the tasks of failed submissions, to check that they do not exist.
         left = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
         self.final = final = {}
         until = self.now() + DRAIN_SECONDS
@@ -179,7 +183,7 @@ class Lab(FaultInjector):
                     left.discard(task_id)
 
         while left and self.now() < until:
-            # Each round asks another node, as some may be down.
+            # Ask a different node in each round, because some nodes may be down.
             ids, node = sorted(left), next(nodes)
             for at in range(0, len(ids), AT_ONCE):
                 if self.now() < until:
@@ -189,7 +193,7 @@ class Lab(FaultInjector):
         self.say(account(self.evidence()).told())
 
     async def _see_events(self) -> None:
-        """Submit a marker task and wait for its event: all earlier events have then been read."""
+        """Make sure that all events so far were read: submit a marker task and await its event."""
         process, marker = Process(_MARKER), ""
         try:
             async with asyncio.timeout(EVENTS_SECONDS):

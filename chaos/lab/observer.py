@@ -1,7 +1,7 @@
 """The observer: polls every node for its view of the cluster and records the answers.
 
-The record is evidence for the checkers. Experiments wait until the record meets a condition, and
-`changes` turns the difference between two views into sentences.
+The checkers examine the recorded answers after the run. During the run, an experiment can wait
+until the latest answers meet a condition, and `changes` describes in words how the answers changed.
 """
 
 from __future__ import annotations
@@ -85,7 +85,8 @@ def told(row: Row) -> str:
 
 INTERVAL_SECONDS = 0.1
 ANSWER_SECONDS = 1.0  # Enough for `/cluster`, which a node answers without asking other nodes.
-# Nodes ping each other twice a second. A node that was not heard for this long counts as silent.
+# Nodes ping each other twice a second. If a node has not heard from a peer for this long, the peer
+# is left out of `Sight.hears`.
 HEARD_SECONDS = 1.0
 
 
@@ -120,10 +121,11 @@ class Observer:
     async def until(
         self, what: str, holds: Callable[[Views], bool], *, timeout_seconds: float = 30.0
     ) -> None:
-        """Wait until *holds* is true for the latest answers of the nodes.
+        """Wait until the predicate *holds* is true for the latest answers of the nodes.
 
         Raises:
-            TimeoutError: *holds* was never true; the message has *what* and the latest answers.
+            TimeoutError: the predicate did not become true in time. The message includes *what* and
+                the latest answers.
         """
         try:
             async with asyncio.timeout(timeout_seconds), self._changed:
@@ -135,7 +137,7 @@ class Observer:
             ) from None
 
     async def look(self) -> Views:
-        """Wait for the next answer of any node, and return the latest answer of each."""
+        """Wait until the next poll of any node ends, then return every node's latest answer."""
         async with self._changed:
             await self._changed.wait()
         return dict(self.newest)
@@ -182,7 +184,7 @@ class Observer:
 
 
 def leader_of(views: Views, among: set[str] | None = None) -> str | None:
-    """Return the leader of the newest term known to the nodes of *among*, or None."""
+    """Return the node in *among* that leads the highest term that these nodes report, or None."""
     told = [
         sight
         for name, sight in views.items()

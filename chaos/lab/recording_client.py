@@ -1,8 +1,8 @@
 """Clients that record each HTTP request as one row of the history.
 
-They never retry, so that each row has the reply of one node. The outcome is `ok` if the request
-succeeded, `fail` if it certainly did not happen, and `info` if it may have happened. After an
-`info`, the client continues as a new process.
+These clients never retry, so each row describes one request to one node. The outcome is `ok` if the
+request succeeded, `fail` if it certainly did not happen, and `info` if it may have happened. After
+an `info`, the client continues under a new name, as a new `Process`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import aiohttp
 from quorate.chaos.lab.history import Recorder, Row, Type, successor
 from quorate.gateway.client.send_once import send_once
 
-# A node replies after 5 s at the latest; the client must wait longer.
+# A node replies within 5 s, so the client's timeout must be longer than that.
 ANSWER_SECONDS = 8.0
 CONNECT_SECONDS = 2.0
 INDEX_HEADER = "Quorate-Applied-Index"
@@ -50,7 +50,7 @@ class Process:
 
 
 class RecordingClient:
-    """Sends requests to any node and records them. Many processes can share one client."""
+    """Sends requests to any node and records them. Many `Process` objects can share it."""
 
     def __init__(
         self, recorder: Recorder, urls: Mapping[str, str], session: aiohttp.ClientSession
@@ -93,7 +93,7 @@ class RecordingClient:
                 json=request.body,
                 params=query,
                 timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS, sock_connect=CONNECT_SECONDS),
-                middlewares=(send_once,),  # The session may lack this middleware.
+                middlewares=(send_once,),  # Never retry, even if the HTTP session would.
             ) as answer:
                 status, headers = answer.status, answer.headers
                 body = json.loads(await answer.read())
@@ -145,7 +145,7 @@ _REQUESTS: Mapping[str, Callable[[Mapping[str, Any]], Request]] = {
     "complete": _outcome("complete", "result"),
     "fail": _outcome("fail", "error", "retry"),
     "release": _outcome("release"),
-    # The requests of a worker; `worker` is its session id.
+    # Requests that workers send. `args["worker"]` is the worker's session id.
     "register": lambda args: Request("POST", "/workers", {"queues": list(args["queues"])}),
     "lease": lambda args: _working(args, "lease", "max", "wait", "request_id"),
     "heartbeat": lambda args: _working(args, "heartbeat", "lease_tokens"),

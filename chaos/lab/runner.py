@@ -28,28 +28,28 @@ TARGETS = (LOCAL, DOCKER)
 
 
 class Place(NamedTuple):
-    """The target, and the first ports that it tries to use."""
+    """Where a cluster runs (local processes or Docker), and the first ports that it tries."""
 
     target: str = LOCAL
-    http_port: int = 5100  # `quorate up` uses other ports.
+    http_port: int = 5100  # Chosen not to collide with the ports of `quorate up`.
     raft_port: int = 7700  # For local processes only; containers have their own addresses.
 
     @classmethod
     def of(cls, target: str, http_port: int) -> Place:
-        """Return a `Place` with this HTTP port, and a Raft port shifted by the same amount."""
+        """Return a `Place` whose Raft port is as far from its default as *http_port* is."""
         usual = cls()
         return cls(target, http_port, usual.raft_port + http_port - usual.http_port)
 
 
 @contextmanager
 def hosted(setting: Setting, place: Place) -> Iterator[Target]:
-    """A target for *setting*, not yet started. Its data on disk is deleted when the context ends.
+    """Yield a cluster for *setting*, not yet started. Its data is deleted when the context ends.
 
     Raises:
         Unsupported: the target is not available on this host; the message says what is missing.
     """
     if place.target == DOCKER:
-        from quorate.chaos.targets.docker import DockerTarget  # noqa: PLC0415 - The SDK is an extra.
+        from quorate.chaos.targets.docker import DockerTarget  # noqa: PLC0415 - The SDK is optional.
 
         yield DockerTarget(setting, http_port=place.http_port)
         return
@@ -75,7 +75,7 @@ NOT_VACUOUS = "not vacuous"
 
 @dataclass(frozen=True, kw_only=True)
 class Outcome:
-    """The result of an experiment, with the evidence for it."""
+    """The result of an experiment, with everything that the run recorded."""
 
     sheet: Sheet
     setting: Setting
@@ -91,8 +91,8 @@ class Outcome:
     def status(self) -> Status:
         """The status is `broken` if a promise was broken or an expectation was not met.
 
-        An unmet expectation does not count if a fault had no effect or if there was no traffic,
-        because such a run proves nothing.
+        If a fault had no effect or there was too little traffic, the run proves nothing, so unmet
+        expectations are then ignored.
         """
         status = worst(self.verdicts[name] for name in self.sheet.promises)
         is_missed = any(not each.is_met for each in self.expectations)
@@ -111,7 +111,8 @@ async def run(
 ) -> Outcome:
     """Run an experiment. With *is_broken*, use the setting that makes it fail.
 
-    With *is_paced*, elections and heartbeats take ten times as long, so that a person can follow.
+    With *is_paced*, elections and heartbeats take ten times as long, so that a person can watch
+    them.
 
     Raises:
         Unsupported: the target is not available on this host, or it does not support a fault.

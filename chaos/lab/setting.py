@@ -14,14 +14,14 @@ class Setting(NamedTuple):
     workers: int = 2
     slots: int = 4  # Concurrent tasks per worker.
     lease_seconds: float = 3.0
-    bug: str | None = None  # Planted in every node; see `chaos/lab/bug_injection.py`.
-    pace: float = 1.0  # Elections, heartbeats and stepping down take this many times as long.
+    bug: str | None = None  # The bug to plant in every node; see `chaos/lab/bug_injection.py`.
+    pace: float = 1.0  # A factor that slows down elections, heartbeats and stepping down.
     are_requests_keyed: bool = True  # Clients retry with the same idempotency key.
     is_operator_patient: bool = True  # In a rolling restart, the operator waits for each node.
     are_disks_kept: bool = True  # A restarted node still has its data directory.
 
     def at_teaching_pace(self) -> Setting:
-        """Return the same setting, ten times as slow."""
+        """Return a copy in which elections and heartbeats take ten times as long."""
         return self._replace(pace=self.pace * TEACHING_PACE)
 
 

@@ -1,9 +1,9 @@
 """A TCP relay in front of one address, which can delay, drop or reset what it forwards.
 
-Faults can be set and removed while the relay runs. A dropping relay behaves like a network without
-a route: connections stay open, and the relay holds what was sent. When the fault is removed, the
-relay delivers this data, as TCP would retransmit it. The relay also holds back the end or the reset
-of a connection.
+Faults can be set and removed while the relay runs. While a relay drops traffic, it imitates a
+network that loses every packet: connections stay open, and the relay buffers what was sent. When
+the fault is removed, the relay delivers this data, as TCP would retransmit it. If one side closes
+or resets its connection during the fault, the other side likewise learns of it only afterwards.
 
 To cut two nodes off from each other, every path between them must lead through a relay.
 """
@@ -21,12 +21,14 @@ from enum import StrEnum
 from typing import Self
 
 HOST = "127.0.0.1"
-# How much a relay holds for each direction of a connection. Then it stops reading, and the sender
-# has to wait.
+# The most that a relay buffers for each direction of a connection. When the buffer is full, the
+# relay stops reading, and the sender has to wait.
 HELD_BYTES_MAX = 1024 * 1024
 _CHUNK_BYTES = 64 * 1024
-_THROTTLE_SECONDS = 0.01  # A throttled relay forwards some bytes at this interval.
-_RETRANSMISSION_SECONDS = 0.2  # Linux's TCP_RTO_MIN; doubles after each loss (RFC 6298, 5.5).
+_THROTTLE_SECONDS = 0.01  # A throttled relay forwards data in small portions, one per interval.
+# The first retransmission timeout, as Linux's TCP_RTO_MIN. The timeout doubles after each loss (RFC
+# 6298, 5.5).
+_RETRANSMISSION_SECONDS = 0.2
 _LOSSES_MAX = 6  # How many times in a row one chunk can be lost.
 _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: closing sends a reset.
 
@@ -90,12 +92,12 @@ class Relay:
 
     @property
     def address(self) -> str:
-        """Where the relay listens, as `host:port`, also while it refuses connections."""
+        """The relay's `host:port`. It stays the same while the relay refuses connections."""
         return f"{HOST}:{self._port}"
 
     @property
     def connections(self) -> int:
-        """The number of open connections, including held ones."""
+        """The number of open connections, including those that a fault is blocking."""
         return len(self._connections)
 
     def bytes_taken(self, direction: Direction) -> int:
@@ -111,12 +113,12 @@ class Relay:
         return self._streams[direction].bytes_held_back
 
     def impose(self, fault: Fault, *directions: Direction) -> None:
-        """Replace all faults by *fault*, in both directions unless one is named."""
+        """Replace the current fault by *fault* in the given *directions*, by default both."""
         for stream in self._streams_of(directions):
             stream.set(fault)
 
     def drop(self, *directions: Direction) -> None:
-        """Forward nothing and keep connections open, in both directions unless one is named."""
+        """Stop forwarding in the given *directions*, by default both. Connections stay open."""
         for stream in self._streams_of(directions):
             stream.set(replace(stream.fault, is_dropping=True))
 
@@ -132,10 +134,10 @@ class Relay:
             stream.set(replace(stream.fault, bytes_per_second=bytes_per_second))
 
     def lose(self, share: float, *directions: Direction) -> None:
-        """Lose this share of the chunks, with the effect of packet loss on a TCP stream.
+        """Imitate packet loss on a TCP stream: treat the fraction *share* of chunks as lost.
 
-        A lost chunk and everything after it wait for the retransmission. A chunk is what one read
-        returned: one or more packets.
+        A chunk is the data from one socket read, so one or more packets. A lost chunk and all data
+        behind it are delayed until TCP would have retransmitted the chunk.
         """
         for stream in self._streams_of(directions):
             stream.set(replace(stream.fault, loss=share))
@@ -184,7 +186,7 @@ class Relay:
 
 
 class _Stream:
-    """The fault and the counters for one direction, which all connections share."""
+    """The fault and the counters for one direction of a relay, shared by all its connections."""
 
     def __init__(self) -> None:
         self.fault = HEALTHY
@@ -227,7 +229,7 @@ class _Stream:
 
 
 class _Connection:
-    """A connection to the relay, and the relay's connection to the target."""
+    """A pair of connections: from a client to the relay, and from the relay to the target."""
 
     def __init__(
         self, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -300,7 +302,7 @@ class _Pump:
         self._moved = asyncio.Event()
 
     async def take(self) -> None:
-        """Read until the sender closes. The end of the stream is queued behind the data."""
+        """Buffer incoming data until the sender closes, then buffer an end-of-stream marker."""
         loop = asyncio.get_running_loop()
         is_open = True
         while is_open:

@@ -41,7 +41,7 @@ class Identity(NamedTuple):
         )
 
     def signal(self, number: signal.Signals) -> bool:
-        """Signal this process, and never another one; return whether it was alive."""
+        """Signal this process, but never one that reused its pid. Return whether it was alive."""
         try:
             # The descriptor keeps naming the same process, even if the pid is reused.
             descriptor = os.pidfd_open(self.pid)
@@ -103,8 +103,8 @@ Noted = Mapping[str, Any]
 class Journal:
     """The journal of one run.
 
-    Writes are not synced. The journal must survive a killed process, but not a restart of the host,
-    because that ends all faults.
+    Writes are not synced. The journal only has to survive the death of the process. It need not
+    survive a reboot of the host, because a reboot ends all faults anyway.
     """
 
     def __init__(self, path: Path) -> None:
@@ -112,9 +112,10 @@ class Journal:
 
     @classmethod
     def begin(cls, target: str, *, at_exit: Callable[[Left], object], **about: Any) -> Journal:
-        """Create the journal of a target that this process runs; *about* identifies the target.
+        """Create the journal for a cluster that this process runs. *about* identifies the cluster.
 
-        If the process exits before `end`, *at_exit* undoes what the journal still lists.
+        If the process exits without calling `end`, *at_exit* is called to undo the faults that the
+        journal still lists.
 
         Raises:
             ConfigurationError: the state directory is not writable; the message says how to choose
@@ -149,7 +150,7 @@ class Journal:
         return journal
 
     def note(self, fault: str, **undo: Any) -> None:
-        """Record that *fault* is about to be injected. *undo* has what is needed to undo it."""
+        """Record that *fault* is about to be injected. *undo* is the data needed to undo it."""
         self._append({"fault": fault} | undo)
 
     def forget(self, fault: str) -> None:
@@ -197,14 +198,14 @@ def all_journals() -> Iterator[Left]:
 
 
 def read(path: Path) -> Left | None:
-    """Read a journal. Return None if it is empty, because the run was killed at its start."""
+    """Read a journal. Return None if it is empty, which happens if a run is killed very early."""
     about: Noted | None = None
     faults: dict[str, Noted] = {}
     for line in path.read_text("utf-8").splitlines():
         try:
             noted = json.loads(line)
         except ValueError:
-            break  # The last line is incomplete, so its fault was not injected.
+            break  # The run died while writing this line, so before it injected the fault.
         if about is None:
             about = noted
         elif "undone" in noted:

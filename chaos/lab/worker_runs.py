@@ -8,7 +8,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.events import Event
 
 ENDS = frozenset({"completed", "failed", "retrying", "released", "cancelled", "expired"})
-UNFINISHED = "unfinished"  # The run had not ended when the record ended.
+UNFINISHED = "unfinished"  # The task was still running when the recording stopped.
 
 
 class WorkerRun(NamedTuple):
@@ -27,7 +27,7 @@ def worker_runs(
     """Pair each lease with the event that ended it.
 
     *arrivals* are the events with the times at which they were seen, and *workers* maps a worker's
-    session id to its name. Runs of other workers are left out.
+    session id to its name. Workers that are not in *workers* are ignored.
     """
     runs: list[WorkerRun] = []
     running: dict[str, WorkerRun] = {}
@@ -45,8 +45,9 @@ def worker_runs(
 def _without_delays(arrivals: list[tuple[float, Event]]) -> list[tuple[float, Event]]:
     """Replace the arrival time of each event with an estimate of when it happened.
 
-    Events arrive late if their node was cut off. Within a term, cluster time and the experiment's
-    clock differ by a constant offset. This offset is estimated from the event with the least delay.
+    Events arrive late if their node was cut off. But each event carries the cluster's time, which
+    within one Raft term differs from the experiment's clock by a constant offset. This offset is
+    estimated from the event of that term that arrived with the least delay.
     """
     offsets: dict[int, float] = {}
     for at, event in arrivals:

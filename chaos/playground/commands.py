@@ -1,4 +1,4 @@
-"""`quorate lab`: the commands of the lab."""
+"""The subcommands of `quorate lab`."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ _names = click.argument("names", nargs=-1, required=True, metavar="NAME...")
 def lab() -> None:
     """Run a cluster on this host and inject faults into it by hand.
 
-    Start it with `quorate lab up`, and enter the other commands in a second terminal. They act only
-    on the processes of this cluster.
+    Start it with `quorate lab up`, and enter the other commands in a second terminal. These
+    commands act only on the processes of this cluster.
     """
 
 
@@ -43,7 +43,7 @@ def lab() -> None:
               show_default=True,
               help="Seconds that a worker keeps its tasks without a heartbeat.")  # fmt: skip
 @click.option("--teaching-pace", "is_paced", is_flag=True,
-              help="Make elections and heartbeats ten times slower, to watch them.")  # fmt: skip
+              help="Slow elections and heartbeats tenfold so that you can watch them.")  # fmt: skip
 def up(*, nodes: int, workers: int, port: int, lease_seconds: float, is_paced: bool) -> int:
     """Start the lab and print what happens in it, until Ctrl-C or `quorate lab down`."""
 
@@ -79,7 +79,7 @@ def status(*, wants_json: bool) -> None:
 @click.argument("names", nargs=-1, metavar="[NAME...]")
 @click.option("--all", "are_all", is_flag=True, help="Kill all nodes and workers at once.")
 def kill(names: Sequence[str], *, are_all: bool) -> None:
-    """Kill nodes or workers with SIGKILL. Several are killed at the same moment."""
+    """Kill nodes or workers with SIGKILL. If you name several, they are killed at once."""
     if are_all == bool(names):
         raise click.UsageError("give either names or --all")
     _order(Order("kill", names))

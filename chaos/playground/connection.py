@@ -1,6 +1,7 @@
 """The connection between the `quorate lab` commands and the running lab: a Unix socket.
 
-Only the user who started the lab can connect. A lock file prevents a second lab of this user.
+Only the user who started the lab can connect. A lock file prevents that user from starting a second
+lab.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 ANSWER_SECONDS = 120.0
 PATH_BYTES_MAX = 107  # Linux's limit for the path of a socket (unix(7)).
 
-Answer = dict[str, Any]  # Either `said` and `rows`, or `error`.
+Answer = dict[str, Any]  # Has the keys `said` (messages) and `rows` (a table), or `error`.
 
 
 @contextmanager
@@ -35,7 +36,7 @@ def only_lab() -> Iterator[None]:
     directory = state_directory()
     if len(bytes(_socket_path())) > PATH_BYTES_MAX:
         raise ConfigurationError(
-            f"{directory} is too long a path for a socket: set {STATE_VARIABLE} to a shorter one"
+            f"the path {directory} is too long for a socket: set {STATE_VARIABLE} to a shorter one"
         )
     try:
         directory.mkdir(parents=True, exist_ok=True)

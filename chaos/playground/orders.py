@@ -18,7 +18,8 @@ from quorate.node.local.cluster import READY_TIMEOUT_SECONDS, wait_until
 
 DOWN = "down"
 Rows = list[dict[str, str]]
-# The events with which a node (True) and a worker (False) report that they are ready.
+# The announcement with which a process reports that it is ready. The key is True for a node and
+# False for a worker.
 _ANNOUNCED = {True: "listening", False: "session"}
 
 
@@ -116,7 +117,9 @@ class Playground:
         some = self._known(order.names, nodes)
         others = [name for name in nodes if name not in some]
         if not others:
-            raise ConfigurationError(f"leave at least one of these nodes out: {', '.join(nodes)}")
+            raise ConfigurationError(
+                f"a partition needs two sides: name only some of {', '.join(nodes)}"
+            )
         links = apart(some, others)
         if order.is_one_way:
             links = tuple(link for link in links if link[1] in some)

@@ -32,7 +32,7 @@ class LastLines:
             self.of[name] = line.strip().removeprefix("quorate: ")
 
     def on_exit(self, name: str, status: int) -> None:
-        """Do nothing: the state of a process is read when it is needed."""
+        """Ignore the exit. The lab checks whether a process is running when it needs to know."""
 
 
 async def run_lab(

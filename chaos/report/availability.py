@@ -32,7 +32,7 @@ def writes(rows: Iterable[Row]) -> list[Row]:
 
 
 def by_outcome(rows: Iterable[Row], node: str) -> list[int]:
-    """The number of writes to *node* for each outcome, in the order of `WORDS`."""
+    """Count the writes to *node* by outcome, in the order of `WORDS`."""
     counted = Counter(marks.outcome(row) for row in writes(rows) if node_of(row) == node)
     return [counted[each] for each in WORDS]
 
@@ -43,15 +43,15 @@ def node_of(row: Row) -> str:
 
 
 def strip(evidence: Evidence) -> Html:
-    """The figure, in a wide and a narrow version."""
+    """Draw the availability chart, in one version for wide and one for narrow screens."""
     asked = writes(evidence.rows)
     span = chart.span_of(evidence)
     caption = tag(
         "span",
-        "Each node with the writes that were sent to it, and each worker with the tasks that it"
-        " ran. A line shows how long a client waited for its answer. Reads are not drawn, so a"
-        " lane is empty while its clients wait for reads. Shaded areas are faults,"
-        " numbered as in the table below.",
+        "Each node's row shows the writes that were sent to it, and each worker's row shows the"
+        " tasks that it ran. A line shows how long a client waited for its answer. Reads are not"
+        " drawn, so a node's row is empty while its clients are waiting for reads. Shaded areas"
+        " are faults, numbered as in the table below.",
     )
     return chart.figure(
         "strip", caption, lambda width, prefix: _draw(evidence, asked, Scale(span, width), prefix)
@@ -80,7 +80,7 @@ def _draw(evidence: Evidence, asked: Sequence[Row], scale: Scale, prefix: str) -
 
 
 def _stacked(lanes: Iterable[Lane], scale: Scale, top: float) -> tuple[Html, float]:
-    """Stack the lanes vertically. Return the markup and its bottom edge."""
+    """Stack the chart's lanes vertically. Return the SVG and the y coordinate of its bottom."""
     parts, y = [], top
     for lane in lanes:
         parts.append(tag("g", lane.drawn, transform=f"translate(0 {y:g})"))

@@ -13,7 +13,7 @@ WIDE, NARROW = 1080, 480  # Widths of a figure in SVG units, for wide and narrow
 LEFT, RIGHT = 68, 10  # Margins beside the plot, for labels.
 TICKS_WIDE, TICKS_NARROW = 10, 5
 LETTER = 5.6  # Average width of a letter.
-LABEL_FITS = 13.0  # Minimum width of a fault's bar to contain the fault's number.
+LABEL_FITS = 13.0  # A fault's bar must be this wide to be labelled with the fault's number.
 ROW = 15.0  # Height of a row of faults.
 
 
@@ -31,14 +31,18 @@ class Scale(NamedTuple):
     width: int
 
     def x(self, moment: float) -> float:
-        """The horizontal position of a time; times outside the span are drawn at its edges."""
+        """The horizontal position of a time; times outside `span` map to the nearest edge."""
         within = min(max(moment, self.span.begin), self.span.end) - self.span.begin
         width = self.width - LEFT - RIGHT
         return LEFT + width * within / (self.span.end - self.span.begin)
 
 
 def span_of(evidence: Evidence) -> Span:
-    """The time from the first request or fault to the last response, heal or start of a task."""
+    """Return the period that the charts show.
+
+    It begins with the first request or fault. It ends with the last response, the end of the last
+    fault, or the start of the last task, whichever is latest.
+    """
     begins = [row.invoked for row in evidence.rows]
     begins += [fault.injected for fault in evidence.faults]
     ends = [fault.healed for fault in evidence.faults]
@@ -49,7 +53,7 @@ def span_of(evidence: Evidence) -> Span:
 
 
 def ticks(begin: float, end: float, count: int) -> list[float]:
-    """About *count* round values between *begin* and *end*."""
+    """Return roughly *count* round numbers between *begin* and *end*, as axis ticks."""
     rough = (end - begin) / count
     power = 10.0 ** math.floor(math.log10(rough))
     step = next(step for step in (1, 2, 5, 10) if step * power >= rough) * power
@@ -59,7 +63,10 @@ def ticks(begin: float, end: float, count: int) -> list[float]:
 
 
 def figure(name: str, caption: Html, draw: Callable[[int, str], Html]) -> Html:
-    """A figure in a wide and a narrow version; *draw* gets a width and a prefix for ids."""
+    """Draw a figure twice, for wide and for narrow screens.
+
+    *draw* is called with the width and a prefix for element ids.
+    """
     drawn = [
         tag("div", draw(width, f"{name}-{kind}"), class_=kind)
         for kind, width in (("wide", WIDE), ("narrow", NARROW))
@@ -81,7 +88,7 @@ def svg(prefix: str, title: str, description: str, width: int, height: float, bo
 
 
 def time_axis(scale: Scale, top: float, bottom: float) -> Html:
-    """Vertical grid lines with their times in seconds below."""
+    """Draw vertical grid lines, and label each with its time in seconds."""
     count = TICKS_WIDE if scale.width == WIDE else TICKS_NARROW
     parts = []
     for moment in ticks(*scale.span, count):
@@ -106,7 +113,10 @@ def shades(scale: Scale, faults: Sequence[Fault], top: float, bottom: float) -> 
 
 
 def fault_rows(scale: Scale, faults: Sequence[Fault], top: float) -> tuple[Html, float]:
-    """The faults as numbered bars, and the bars' lower edge. Overlapping bars get separate rows."""
+    """Draw the faults as numbered bars. Return the SVG and the y coordinate of its bottom.
+
+    Bars that would overlap are put in separate rows.
+    """
     parts, ends = [], [-math.inf]
     for number, fault in enumerate(faults, start=1):
         x, width = _extent(scale, fault)

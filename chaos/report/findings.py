@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from quorate.chaos.checkers.verdicts import Status, Verdict
 from quorate.chaos.lab.cluster import Expectation
 
-# Promises about acknowledged tasks, which are reported first.
+# The checkers that detect lost or duplicated tasks. Their findings are reported first.
 WORK = ("total queue", "complete once", "idempotent")
 
 
 def about_tasks(promises: Sequence[str], verdicts: Mapping[str, Verdict]) -> list[str]:
-    """What was lost or done twice, or could not be checked; empty if all is well."""
+    """List the findings about lost or duplicated tasks, including inconclusive checks."""
     return [
         verdicts[name].why
         for status in (Status.BROKEN, Status.INCONCLUSIVE)
@@ -27,7 +27,8 @@ def about_the_rest(
     """List the findings that `about_tasks` does not cover.
 
     Broken promises come first, then unmet expectations, then inconclusive promises. If tasks were
-    lost or done twice, that probably broke the other promises too, so their details are omitted.
+    lost or done twice, that is probably also why the other checks failed, so those checks are only
+    listed by name.
     """
     broken = [name for name in promises if verdicts[name].status is Status.BROKEN]
     others = [name for name in broken if name not in WORK]

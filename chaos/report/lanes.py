@@ -1,7 +1,8 @@
-"""The lanes of the availability chart: one for each node and one for each worker.
+"""The lanes of the availability chart: one horizontal band for each node and each worker.
 
-A node's lane contains the writes that were sent to it, and a worker's lane the tasks that it ran. A
-line shows how long each write took, so that a lane is not empty during an outage.
+A node's lane contains the writes that were sent to it, and a worker's lane contains the tasks that
+it ran. Each write is drawn as a line from request to reply, so an outage appears as long lines and
+not as empty space.
 """
 
 from __future__ import annotations
@@ -21,11 +22,12 @@ SILENT_SECONDS = 1.0  # A node is shown as absent if it reported nothing for lon
 # A node's last status report may be recorded up to this long after the node was killed.
 OVERLAP_SECONDS = 0.3
 GAP_SECONDS = 0.5  # The chart marks a period without writes only if it lasts at least this long.
-# Overlapping requests or runs are drawn in separate rows, up to this number of rows. Those that do
-# not fit share the last row.
+# Requests or tasks that overlap in time are drawn in separate rows, up to this number of rows. If
+# all rows are taken, the rest are drawn over each other in the last row.
 ROWS_MAX = 6
 _STATE, _ROW, _SPACE = 14.0, 7.5, 12.0
-_LINE_MIN = 6.0  # A shorter line would be hidden behind the request's mark.
+# Minimum length of a request's line. A shorter line would be hidden by the request's symbol.
+_LINE_MIN = 6.0
 
 T = TypeVar("T")
 
@@ -47,7 +49,7 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
     absences = [("away", "no answer", each) for each in _absences(evidence, node)]
     lines = [[*reigns, *absences, *faults]]
     if any(_overlap(reign, fault) for _, _, reign in reigns for _, _, fault in faults):
-        # The node considered itself the leader during the fault: show both.
+        # The node still claimed to lead during the fault, so draw the two in separate rows.
         lines = [[*reigns, *absences], faults]
     parts = [_states(line, scale, at * _STATE) for at, line in enumerate(lines)]
     y = len(lines) * _STATE
@@ -66,7 +68,7 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
 
 
 def worker_lane(worker: str, evidence: Evidence, scale: Scale) -> Lane:
-    """The lane of a worker: when it had a fault, and a bar for each task that it ran."""
+    """Draw the lane of a worker, with a bar for each of its faults and each task that it ran."""
     runs = [run for run in evidence.worker_runs if run.worker == worker]
     placed = _placed((scale.x(run.begin), scale.x(run.end), run) for run in runs)
     bars: dict[str, set[tuple[float, float, float, float]]] = {}
@@ -134,7 +136,7 @@ def _by_label(asked: Sequence[Row]) -> dict[str, list[Row]]:
 
 
 def run_class(run: WorkerRun) -> str:
-    """The style class of the bar for *run*."""
+    """The CSS class of the bar that shows *run*."""
     if run.how in ("released", UNFINISHED):
         return "lost"
     return "done" if run.how == "completed" else "ended"
@@ -164,7 +166,7 @@ def _rows(placed: Sequence[tuple[int, float, float, T]]) -> int:
 
 
 def _absences(evidence: Evidence, node: str) -> Iterator[Span]:
-    """Yield the periods in which *node* reported no status, except during faults on it."""
+    """Yield the periods in which *node* reported no status and had no injected fault."""
     seen = [sight.at for sight in evidence.sights if sight.node == node]
     for before, after in pairwise(seen):
         healed = [

@@ -1,4 +1,4 @@
-"""The latency chart: the duration of each request, by the time it was sent.
+"""The latency chart: the duration of each request, plotted against the time when it was sent.
 
 Marks that would cover each other are drawn once, so that the size of the page stays limited.
 """
@@ -14,21 +14,23 @@ from quorate.chaos.report import chart, marks
 from quorate.chaos.report.chart import LEFT, Scale
 from quorate.chaos.report.markup import Html, join, tag
 
-LEAST_SECONDS, MOST_SECONDS = 0.001, 10.0  # Faster and slower requests are drawn at the edge.
+# The range of the latency axis. Requests outside it are drawn at its nearest end.
+LEAST_SECONDS, MOST_SECONDS = 0.001, 10.0
 HEIGHT = 200.0
 _TOP = 14.0
-_LINE_MIN = 8.0  # A shorter line would be hidden behind the request's mark.
+# Minimum length of a request's line. A shorter line would be hidden by the request's symbol.
+_LINE_MIN = 8.0
 _DECADES = ((0.001, "1 ms"), (0.01, "10 ms"), (0.1, "100 ms"), (1.0, "1 s"), (10.0, "10 s"))
 
 
 def latency(evidence: Evidence) -> Html:
-    """The figure, in a wide and a narrow version."""
+    """Draw the latency chart, in one version for wide and one for narrow screens."""
     span = chart.span_of(evidence)
     caption = tag(
         "span",
-        "How long every request took (each grid line is ten times the one below it). The mark is at"
-        " the time when the request was sent, and a line leads to the time of its answer. A request"
-        " without an answer is at the upper edge.",
+        "The height of a mark shows how long the request took, on a logarithmic scale. Each mark"
+        " is placed at the time when the request was sent, and a line extends from it to the time"
+        " of the answer. Unanswered requests are drawn at the top.",
     )
     return chart.figure(
         "latency", caption, lambda width, prefix: _draw(evidence, Scale(span, width), prefix)

@@ -27,7 +27,7 @@ class Line(NamedTuple):
 
 
 def read(logs: Mapping[str, str], began: float) -> list[Line]:
-    """All lines, ordered by time; a line without a time stamp gets that of the previous line."""
+    """Return all lines in time order. A line without a time stamp gets the previous line's time."""
     lines: list[Line] = []
     for process, text in logs.items():
         at = 0.0
@@ -43,7 +43,10 @@ def read(logs: Mapping[str, str], began: float) -> list[Line]:
 
 
 def around(lines: Sequence[Line], fault: Fault) -> tuple[list[Line], int]:
-    """The first `LINES_MAX` lines around the time of the fault, and how many lines are left out."""
+    """Return the lines logged from shortly before *fault* until shortly after it.
+
+    Only the first `LINES_MAX` lines are returned, together with the number of lines left out.
+    """
     begin, end = fault.injected - BEFORE_SECONDS, fault.healed + AFTER_SECONDS
     found = [line for line in lines if begin <= line.at <= end]
     return found[:LINES_MAX], max(0, len(found) - LINES_MAX)

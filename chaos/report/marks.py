@@ -1,7 +1,7 @@
-"""The marks of the charts: the shape shows the kind of a request, and the fill its outcome.
+"""The symbols for requests in the charts. Shape shows the operation, and fill shows the outcome.
 
-A refusal because of the task's own state does not count as a failure, for example if a client
-cancels a task that has ended.
+A request does not count as failed if the task's own state caused the refusal, as when a client
+cancels a task that has already ended.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ class Outcome(StrEnum):
 
 
 class Point(NamedTuple):
-    """A request's position in a chart. `end` marks when its client stopped waiting."""
+    """A request's position in a chart.
+
+    `end` is the x coordinate of the time at which the client stopped waiting.
+    """
 
     x: float
     y: float
@@ -55,7 +58,7 @@ class Sample(NamedTuple):
 
 
 def kind(row: Row) -> str:
-    """The kind of the request, which decides the shape of its mark."""
+    """Classify the request as submit, read, cancel or other. This decides its symbol's shape."""
     return _KINDS.get(row.f, OTHER)
 
 
@@ -74,8 +77,8 @@ def is_answer(row: Row) -> bool:
 def marks(points: Iterable[Point], *, line_min: float) -> Html:
     """Draw a mark for each request, and a line that shows how long its client waited.
 
-    Lines shorter than *line_min* units are omitted. Marks of one kind that would cover each other
-    are drawn once.
+    Lines shorter than *line_min* units are omitted. If identical marks would cover each other, only
+    one is drawn.
     """
     shapes: dict[tuple[Outcome, str], set[tuple[float, float]]] = {}
     lines: dict[Outcome, set[tuple[float, float, float]]] = {}
@@ -98,7 +101,7 @@ def marks(points: Iterable[Point], *, line_min: float) -> Html:
 
 
 def samples(rows: Iterable[Row]) -> list[Sample]:
-    """The legend's entries for the kinds and outcomes that occur in *rows*."""
+    """The legend's entries for the operations and outcomes that occur in *rows*."""
     found = {(kind(row), outcome(row)) for row in rows}
     kinds = [each for each in _SHAPES if any(each == kind_ for kind_, _how in found)]
     hows = [each for each in Outcome if any(each is how for _kind, how in found)]
@@ -116,7 +119,7 @@ def samples(rows: Iterable[Row]) -> list[Sample]:
 
 
 def legend(entries: Sequence[Sample], scale: chart.Scale, top: float) -> tuple[Html, float]:
-    """Draw the legend in as many rows as it needs. Return the markup and its bottom edge."""
+    """Draw the legend, wrapped into rows. Return the SVG and the y coordinate of its bottom."""
     parts, x, y = [], float(chart.LEFT), top
     letter = LETTER_WIDE if scale.width == chart.WIDE else LETTER_NARROW
     for entry in entries:

@@ -9,9 +9,11 @@ import re
 from collections.abc import Sequence
 from html import escape
 
-# Characters that HTML or UTF-8 does not allow; a lone surrogate could not be written to a file.
+# Characters that HTML or UTF-8 does not allow. They are replaced, because a lone surrogate, for
+# example, would make writing the file fail.
 _UNFIT = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]")
-# Bidirectional controls: they would change the direction of text in the following elements too.
+# Unicode bidirectional controls. They are replaced, because they could also reverse the text of the
+# elements that follow.
 _TURNING = re.compile(r"[\u202a-\u202e\u2066-\u2069\u200e\u200f\u061c]")
 _REPLACEMENT = "\N{REPLACEMENT CHARACTER}"
 _EMPTY = frozenset({"meta", "br", "path", "line", "rect"})
@@ -39,8 +41,8 @@ def join(*parts: object) -> Html:
 def tag(name: str, /, *children: object, **attributes: object) -> Html:
     """Make an element.
 
-    In attribute names, underscores become hyphens and one at the end is removed. The value True
-    makes an attribute without a value, and None omits it.
+    In attribute names, a trailing underscore is removed and other underscores become hyphens. An
+    attribute set to True is written without a value, and one set to None is omitted.
     """
     told = "".join(
         f" {_named(key)}" if value is True else f' {_named(key)}="{text(value)}"'
@@ -58,7 +60,7 @@ def table(
     """Make a table; the first cell of each row is the row's heading.
 
     On narrow screens, a `stacked` table shows each row as a block, with the column's name before
-    each cell. The explicit roles keep it a table for screen readers.
+    each cell. Explicit ARIA roles ensure that screen readers still treat it as a table.
     """
     heads = [tag("th", column, scope="col", role="columnheader") for column in columns]
     body = [

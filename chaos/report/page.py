@@ -11,7 +11,9 @@ from quorate.chaos.report.record import Record
 from quorate.chaos.report.style import STYLE
 from quorate.gateway.api.reports import META, Summary
 
-FINDING_CHARACTERS_MAX = 300  # The summary cuts longer findings; the page shows them in full.
+# In the summary for the dashboard, a finding is truncated to this length. The report itself shows
+# the full text.
+FINDING_CHARACTERS_MAX = 300
 
 # A second defence: even if unescaped content got in, the browser would not run or fetch anything.
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
@@ -49,7 +51,7 @@ def page(record: Record) -> str:
 
 
 def _summary(record: Record) -> Summary:
-    """What the dashboard's list of reports shows about this report."""
+    """Return the summary of this report that the dashboard shows in its list of reports."""
     gap = longest_outage(record.evidence.rows)
     return Summary(
         name=record.name,

@@ -1,4 +1,4 @@
-"""The data of a report, and how it is made from an experiment or a soak."""
+"""The data of a report, and how it is made from an experiment or a soak test."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Record:
     reason: str = ""  # A short form of `why`, shown beside the verdict.
     onward: str = ""  # A suggestion for the next run.
     onward_command: str = ""
-    promises: Sequence[str] = ()  # The promises that decide the status.
+    promises: Sequence[str] = ()  # Names of the checkers whose verdicts decide `status`.
     verdicts: Mapping[str, Verdict] = field(default_factory=dict)
     expectations: Sequence[Expectation] = ()
     story: Sequence[Told] = ()
@@ -40,7 +40,7 @@ class Record:
 
     @property
     def findings(self) -> list[str]:
-        """The summary, then everything else that went wrong, most important first."""
+        """The run's summary, followed by the problems that it omits, most important first."""
         first, *more = about_tasks(self.promises, self.verdicts) or [""]
         told = summary(self.evidence, finding=first, reason=self.reason)
         return [told, *more, *about_the_rest(self.promises, self.verdicts, self.expectations)]
@@ -79,13 +79,13 @@ def of_experiment(outcome: Outcome, *, is_broken: bool, prediction: str = "") ->
 
 
 def of_soak(soaked: Soaked) -> Record:
-    """The record of a soak."""
+    """Build the record of a soak test."""
     faults = len(soaked.evidence.faults)
     command = f"quorate chaos soak --minutes {soaked.seconds / 60:g} --seed {soaked.seed}"
     if soaked.place.target != LOCAL:
         command += f" --target {soaked.place.target}"
     why = {
-        Status.HELD: f"The recorded history contradicts no promise, in spite of {faults} faults.",
+        Status.HELD: f"Every checked promise held, although {faults} faults were injected.",
         Status.BROKEN: "A promise does not hold; see above.",
         Status.INCONCLUSIVE: "This run does not show whether all promises hold.",
     }[soaked.status]
@@ -110,7 +110,7 @@ def _why(outcome: Outcome, *, is_broken: bool) -> str:
     """The experiment's explanation, preceded by a note if the result was unexpected."""
     sheet = outcome.sheet
     if outcome.status is Status.INCONCLUSIVE:
-        return "This run is inconclusive; see above which promises could not be checked."
+        return "This run is inconclusive. The promises that could not be checked are listed above."
     if is_broken:
         if outcome.status is Status.BROKEN:
             return sheet.why_broken
@@ -121,7 +121,7 @@ def _why(outcome: Outcome, *, is_broken: bool) -> str:
 
 
 def _reason(outcome: Outcome, *, is_broken: bool) -> str:
-    """Return the reason from the experiment's sheet, or "" if the verdict is unexpected."""
+    """Return the experiment's short reason for its result, or "" if the verdict is unexpected."""
     if is_broken:
         return outcome.sheet.reason_broken if outcome.status is Status.BROKEN else ""
     return outcome.sheet.reason if outcome.status is Status.HELD else ""

@@ -16,7 +16,7 @@ from quorate.chaos.report.markup import Html, join, table, tag
 from quorate.chaos.report.record import Record
 from quorate.chaos.report.wording import bites_told, moment, witness_told
 
-STORY_LINES_MAX = 300  # A longer list of events is collapsed.
+STORY_LINES_MAX = 300  # If a run printed more lines than this, the report collapses the list.
 FAULTS_WITH_LINES_MAX = 8
 SIGNS = {Status.HELD: "✓", Status.BROKEN: "✕", Status.INCONCLUSIVE: "?"}
 
@@ -47,7 +47,7 @@ def prediction(record: Record) -> Html | None:
 
 
 def timeline(record: Record) -> Html:
-    """The events that were printed during the run. A second, collapsed list has the details."""
+    """The events that were printed during the run. A collapsed list adds the detail lines."""
     lines = [told for told in record.story if not told.is_detail]
     story: Html | None = _story(lines)
     if len(lines) > STORY_LINES_MAX:  # Thousands of lines would hide the rest of the report.

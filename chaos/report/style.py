@@ -1,4 +1,4 @@
-"""The style sheet of a report: wide and narrow screens, light and dark mode, and print."""
+"""The style sheet of a report, for wide and narrow screens, light and dark mode, and print."""
 
 from __future__ import annotations
 

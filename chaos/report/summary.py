@@ -13,7 +13,8 @@ def summary(evidence: Evidence, *, finding: str, reason: str) -> str:
     """Describe a run in one or two sentences, with the most important fact first.
 
     *finding* says what was lost, or is empty if nothing was. *reason* is a clause that explains the
-    verdict. If it is empty, the text names the fault during the longest time without a write.
+    verdict. If *reason* is empty, the summary instead names the fault that was active during the
+    longest write outage.
     """
     gap = longest_outage(evidence.rows)
     lost = finding or f"none of {len(account(evidence).acknowledged):,} acknowledged tasks was lost"

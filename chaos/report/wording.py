@@ -1,4 +1,4 @@
-"""Text for the evidence of a checker: a request, an event, a node's view, a fault."""
+"""Formats the items of a checker's counterexample: requests, events, node statuses and faults."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def moment(at: float) -> str:
 
 
 def witness_told(witness: Any) -> str:
-    """One piece of evidence as text."""
+    """Format one item of a counterexample."""
     match witness:
         case Row():
             return _row(witness)

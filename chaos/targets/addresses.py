@@ -10,7 +10,7 @@ _POOL = ipaddress.IPv4Network("10.222.0.0/16")
 
 
 def free_subnet(taken: Iterable[str]) -> str:
-    """Return a /24 subnet outside *taken*. It is random, so that parallel runs rarely collide."""
+    """Return a random /24 subnet outside *taken*, so that parallel runs rarely collide."""
     networks = [ipaddress.ip_network(subnet) for subnet in taken]
     used = [network for network in networks if isinstance(network, ipaddress.IPv4Network)]
     free = [
@@ -22,6 +22,6 @@ def free_subnet(taken: Iterable[str]) -> str:
 
 
 def free_address(subnet: str, taken: set[str]) -> str:
-    """Return the highest free address, because the engine itself assigns the lowest ones."""
+    """Return the highest free address, because Docker itself assigns the lowest ones."""
     hosts = [str(address) for address in ipaddress.ip_network(subnet).hosts()]
     return next(address for address in reversed(hosts) if address not in taken)

@@ -1,6 +1,6 @@
 """Run Quorate's docker-compose.yml as a separate compose project.
 
-Uses either version of the compose command, and never calls the Docker engine.
+This module runs `docker compose` or `docker-compose`, and never calls the Docker engine directly.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ FILE = ROOT / "docker-compose.yml"
 NODES_MAX = 3  # The number of nodes in docker-compose.yml.
 RAFT_PORT, HTTP_PORT = 7600, 5000  # The ports inside every container.
 UP_SECONDS = 300.0
-_FIRST_HOST = 9  # Nodes get addresses from this index on; the engine assigns the lower ones.
+# The nodes' fixed addresses start at this index in the subnet. The lower addresses are left for
+# Docker to assign.
+_FIRST_HOST = 9
 COMMANDS = (("docker", "compose"), ("docker-compose",))  # The newer program comes first.
 
 
@@ -46,7 +48,7 @@ class Compose:
 
     def __init__(self, plan: Plan, overrides: Path) -> None:
         self._plan = plan
-        self._overrides = overrides  # Path of the second compose file, which is generated.
+        self._overrides = overrides  # Path of the generated file that overrides docker-compose.yml.
         self._command: Sequence[str] = ()
 
     async def up(self, *services: str, **scales: int) -> None:
@@ -59,12 +61,13 @@ class Compose:
             self._command = await _find_command()
             self._overrides.write_text(json.dumps(overrides(self._plan)))
         scaled = [f"--scale={service}={count}" for service, count in scales.items()]
-        # The dependencies run already, and containers that were killed must not be started again.
+        # When scaling, leave the dependencies alone. They were started earlier, and any that a
+        # fault has killed must stay down.
         options = ["--no-deps", "--no-recreate", *scaled] if scales else []
         await self._run("up", "--detach", *options, *services, *scales)
 
     def forget(self) -> None:
-        """Delete the generated file of a project that was removed."""
+        """Delete the generated override file. Call this after the project was removed."""
         self._overrides.unlink(missing_ok=True)
 
     async def _run(self, *arguments: str) -> None:
@@ -78,7 +81,7 @@ class Compose:
 
 
 def overrides(plan: Plan) -> dict[str, Any]:
-    """Return a second compose file, with the project's differences from docker-compose.yml."""
+    """Return the contents of a compose file that overrides docker-compose.yml for this project."""
     members = ",".join(f"{node}={node}-raft:{RAFT_PORT}" for node in plan.nodes)
     changed: dict[str, Any] = {"environment": {"QUORATE_CLUSTER": members}}
     if plan.setting.bug:
@@ -103,8 +106,8 @@ def overrides(plan: Plan) -> dict[str, Any]:
             for node in plan.nodes
         }
         | {"worker": {"environment": {"QUORATE_URL": urls}}},
-        # Describe the network completely, because docker-compose ignores its description in the
-        # first file.
+        # Repeat all settings of the network, because docker-compose does not merge this definition
+        # with the one in docker-compose.yml.
         "networks": {
             "raft": {"internal": True, "ipam": {"config": [{"subnet": plan.raft_subnet}]}}
         },

@@ -1,7 +1,8 @@
 """The Docker target: the cluster of docker-compose.yml, as a separate compose project.
 
-Containers are found by their labels. A cut silently drops packets in the network namespace of the
-receiving node; the kernel's count of dropped packets shows that the cut took effect.
+Containers are found by their labels. To cut a link, a firewall rule silently drops packets in the
+network namespace of the receiving node. The kernel's count of dropped packets shows that the cut
+took effect.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Cable(NamedTuple):
 
 
 class DockerTarget(Impairing):
-    """Up to three nodes, and workers, in containers."""
+    """A cluster of up to three nodes and its workers, each in a container."""
 
     name = "docker"
 
@@ -63,8 +64,9 @@ class DockerTarget(Impairing):
         self._setting = setting
         self._urls = dict.fromkeys((f"node{number}" for number in range(1, setting.nodes + 1)), "")
         self._containers: dict[str, str] = {}  # Container ids by node or worker.
-        self._cables: dict[str, Cable] = {}  # How each disconnected node was connected.
-        self._journal: Journal | None = None  # None until there is something to undo.
+        # The former address and aliases of each disconnected node.
+        self._cables: dict[str, Cable] = {}
+        self._journal: Journal | None = None  # Created by `start`, just before the first container.
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -85,7 +87,7 @@ class DockerTarget(Impairing):
         }
 
     def session_of(self, worker: str) -> str | None:
-        """Return the worker's session id. The worker is registered under its container's id."""
+        """Return the worker's session id, found by the container id in the worker's name."""
         for url in self._urls.values():
             try:
                 with urllib.request.urlopen(  # noqa: S310 - a URL of ours.
@@ -305,7 +307,7 @@ class DockerTarget(Impairing):
         self._journal.note(f"{what} {self._containers[name]}", **undo)
 
     def _forget(self, what: str, name: str) -> None:
-        assert self._journal is not None, "faults are undone only after the start"
+        assert self._journal is not None, "a fault was undone before the target was started"
         self._journal.forget(f"{what} {self._containers[name]}")
 
     async def _kill(self, name: str) -> None:

@@ -1,10 +1,12 @@
 """Faults on the network links between nodes.
 
-`Impairing` implements the link faults of every target by changing the condition of links.
-`NetworkLinks` applies these conditions to containers, and counts the packets that they stop.
+`Impairing` is the base class of both targets. It turns each network fault into a change of a link's
+`Condition` (cut, reset, delay, rate or loss). `NetworkLinks` applies these conditions to
+containers, and counts the packets that they stop.
 
-A container's firewall rules belong to its network namespace, and its packet queues to an interface.
-Rules and queues are lost when the container restarts or is reconnected, and must then be set again.
+A container's firewall rules belong to its network namespace, and its packet queues belong to a
+network interface. Rules and queues are lost when the container restarts or is reconnected, and must
+then be set again.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from quorate.cluster.errors import QuorateError
 
 
 class NetworkLinks:
-    """All links between the nodes' containers. Healthy links have no rules."""
+    """All links between the nodes' containers. Healthy links have no firewall rules."""
 
     def __init__(
         self, engine: Engine, network: str, containers: Mapping[str, str], nodes: tuple[str, ...]
@@ -33,7 +35,8 @@ class NetworkLinks:
         self._nodes = nodes
         # The link conditions that were set since the last call of `mend`.
         self._conditions: dict[NetworkLink, Condition] = {}
-        self._counted: dict[str, int] = {}  # Packets since the last `mend`, by node.
+        # The number of packets stopped or queued since the last `mend`, by node.
+        self._counted: dict[str, int] = {}
         self._queued: dict[str, int] = {}  # The last reading of each node's queue counters.
         self._turn = asyncio.Lock()  # Held while links change or nodes stop.
 
@@ -73,9 +76,9 @@ class NetworkLinks:
 
     @asynccontextmanager
     async def leaving(self, *nodes: str) -> AsyncIterator[None]:
-        """Read the counters of *nodes*, and then let the caller stop or disconnect them.
+        """Save the packet counters of *nodes* before the caller stops or disconnects the nodes.
 
-        No link changes until the context ends. *nodes* may include workers.
+        Changes to links are blocked until the context ends. *nodes* may include workers.
         """
         async with self._turn:
             for node in nodes:
@@ -84,14 +87,15 @@ class NetworkLinks:
             yield
 
     async def come_back(self, node: str) -> None:
-        """Restore the faults on the links of a node that is back, perhaps at a new address."""
+        """Reapply the link faults of a restarted or reconnected node, whose address may be new."""
         async with self._turn:
             await self._impose(ends(link for link in self._conditions if node in link))
 
     async def _impose(self, nodes: Iterable[str]) -> None:
-        """Apply the conditions in the network namespaces of *nodes*."""
+        """Set the firewall rules and packet queues of *nodes* to match the links' conditions."""
         addresses = await self._addresses()
-        # A disconnected node has no address. `come_back` sets its firewall rules when it returns.
+        # Skip disconnected nodes, which have no address. `come_back` sets a node's firewall rules
+        # when the node is reconnected.
         there = [node for node in nodes if node in addresses]
         done = await asyncio.gather(
             *(self._impose_on(node, addresses) for node in there), return_exceptions=True
@@ -137,7 +141,7 @@ class NetworkLinks:
         return _is_up(await asyncio.to_thread(self._engine.state, self._containers[node]))
 
     async def _count(self, node: str) -> None:
-        """Add what *node*'s rules and queues counted since the last reading."""
+        """Add to *node*'s total the packets that it stopped or queued since the last reading."""
         if not any(node in link for link in self._conditions):
             return
         state = await asyncio.to_thread(self._engine.state, self._containers[node])
@@ -165,7 +169,7 @@ def ends(links: Iterable[NetworkLink]) -> set[str]:
 
 
 class Impairing(ABC):
-    """Implements the link faults of `target.Target` for targets that can set a link's condition."""
+    """A base class that implements the network faults of `target.Target` by calling `_set`."""
 
     async def cut(self, links: Iterable[NetworkLink]) -> None:
         await self._set(links, is_cut=True)

@@ -25,7 +25,9 @@ SOURCES = "quorate.sources"  # Image label with the hash of the source files.
 BASE_IMAGE, LOCAL_BASE_IMAGE = "python:3.12-slim", "quorate-base:local"
 ANSWER_SECONDS = 60
 PAUSES = 5
-REMOVALS = 10  # How often to try to remove a project. Its objects may be in use for a moment.
+# How many times to try to remove a project. Its containers, networks and volumes may briefly still
+# be in use.
+REMOVALS = 10
 INSTEAD = "--target local needs no Docker"
 
 
@@ -136,7 +138,7 @@ class Engine:
         )
 
     def kill(self, container: str) -> None:
-        """Send SIGKILL and wait for the end. Does nothing if the container has ended.
+        """Send SIGKILL and wait until the container exits. Does nothing if the container has ended.
 
         The engine applies the restart policy only to processes that die by themselves, so it does
         not restart a killed container.
@@ -156,7 +158,7 @@ class Engine:
         self._api.restart(container, timeout=timeout_seconds)
 
     def pause(self, container: str) -> None:
-        """Freeze the container's processes. Retries, as this can fail during disk access."""
+        """Freeze the container's processes. Retry, since freezing can fail during disk I/O."""
         for tries_left in reversed(range(PAUSES)):
             try:
                 self._api.pause(container)
@@ -235,7 +237,7 @@ class Engine:
     # Images.
 
     def image_of(self, sources: Path) -> str:
-        """Return an image of *sources*. Build it, unless the existing image has the same files.
+        """Return the name of an image built from *sources*. Rebuild it only if the files changed.
 
         If QUORATE_IMAGE is set, that image is used as it is.
 
@@ -308,7 +310,7 @@ class Engine:
 
 
 class _Api:
-    """The SDK's low-level calls, with `Refused` for every error."""
+    """Wraps the SDK's low-level API so that a failed call raises `Refused`."""
 
     def __init__(self, api: Any, refusals: tuple[type[Exception], ...]) -> None:
         self._api = api
@@ -328,7 +330,7 @@ class _Api:
 
 def _docker() -> Any:
     try:
-        import docker  # noqa: PLC0415 - an extra, which the local target does not need.
+        import docker  # noqa: PLC0415 - optional; the local target does not need it.
     except ImportError:
         raise Unsupported(
             f"the Docker SDK is not installed: pip install 'quorate[chaos]'; {INSTEAD}"
@@ -346,7 +348,7 @@ def _digest(sources: Path) -> str:
 
 
 def _built_from(sources: Path) -> Iterator[Path]:
-    """Yield the files that .dockerignore admits, the Dockerfile and .dockerignore itself."""
+    """Yield the Dockerfile, .dockerignore, and the files that the `!` lines in it include."""
     yield from (sources / "Dockerfile", sources / ".dockerignore")
     for line in (sources / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):

@@ -14,7 +14,7 @@ PAUSED, KILLED, LINKS, UNPLUGGED = "paused", "killed", "slowed or cut off", "unp
 
 
 def heal(left: Left, *, is_going: bool) -> list[str]:
-    """Undo the faults of a killed run. If *is_going* is set, remove its project instead.
+    """Undo the faults of a killed run. If *is_going* is set, remove its containers instead.
 
     Raises:
         Unsupported: no Docker engine answers.

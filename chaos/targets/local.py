@@ -1,9 +1,9 @@
 """The local target: the processes of `quorate up`, with a relay on each link between two nodes.
 
-It needs neither Docker nor privileges. A cut link holds back what is sent, like a network without a
-route; the number of held bytes shows that the cut took effect. Link faults end with this process.
-On Linux, the nodes and workers end with it, too. If this process is killed, its journal lists what
-is left.
+This target needs neither Docker nor privileges. When a link is cut, its relay buffers the data
+instead of forwarding it. The number of buffered bytes shows that the cut took effect. The relays
+run in this process, so link faults end when it exits. On Linux, the nodes and workers then exit
+too. If this process is killed, its undo journal lists what must be cleaned up.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ class LocalTarget(Impairing):
 
     def __init__(self, settings: LocalSettings, listener: Listener | None = None) -> None:
         self.cluster = LocalCluster(settings, listener)
-        self._relays: dict[NetworkLink, Relay] = {}  # By (node that connects, node that accepts).
+        # The key is (node that connects, node that accepts).
+        self._relays: dict[NetworkLink, Relay] = {}
         # The link conditions that were set since the last call of `mend`.
         self._conditions: dict[NetworkLink, Condition] = {}
         self._disconnected: set[str] = set()
@@ -80,7 +81,8 @@ class LocalTarget(Impairing):
         for name in tuple(self._frozen):
             await self.thaw(name)
         self._disconnected.clear()
-        await self.mend()  # A worker releases its tasks when it stops, and that needs a quorum.
+        # Repair the links first, because a stopping worker needs a quorum to release its tasks.
+        await self.mend()
         await self.cluster.stop()
         relays, self._relays = self._relays, {}
         await asyncio.gather(*(relay.stop() for relay in relays.values()))
@@ -188,8 +190,8 @@ class LocalTarget(Impairing):
     def _impose(self) -> None:
         """Set the faults of every relay from the conditions of its links.
 
-        Each pair of nodes has two relays, because either node may open the connection. A link's
-        condition is applied to both.
+        Each pair of nodes has two relays, because either node may open the connection. So each
+        link's condition is applied to both relays, in the matching direction.
         """
         for (dialler, dialled), relay in self._relays.items():
             there = self._condition(dialler, dialled)
@@ -218,7 +220,7 @@ class LocalTarget(Impairing):
             self._note(_PROCESS + name, pid=child.pid, started=started)
 
     def _note(self, fault: str, **undo: object) -> None:
-        assert self._journal is not None, "processes run only after the start"
+        assert self._journal is not None, "a process or fault was recorded before `start`"
         self._journal.note(fault, **undo)
 
     def _has_thawed(self, name: str) -> None:
@@ -229,7 +231,7 @@ class LocalTarget(Impairing):
 
 
 def heal(left: Left) -> list[str]:
-    """End the processes of a killed run, and remove its data if that was temporary.
+    """End the processes of a killed run, and remove its data directory if it is a temporary one.
 
     Returns:
         A line for each process and directory.
@@ -265,7 +267,7 @@ def _held_back(relay: Relay) -> int:
 
 
 def _tail(file: Path) -> str:
-    """Return the end of a log, from the start of a line."""
+    """Return the last `LOG_BYTES_MAX` bytes of a log, without an incomplete first line."""
     with file.open("rb") as opened:
         cut = max(0, file.stat().st_size - LOG_BYTES_MAX)
         opened.seek(cut)

@@ -1,7 +1,8 @@
 """The network namespace of a node's container, and the programs that change it.
 
-If this process is root on the engine's host, the programs run there through nsenter. Otherwise they
-run in a container that shares the namespace, from an image with iptables and tc. Calls block.
+If this process is root on the engine's host, it runs iptables and tc on that host through nsenter.
+Otherwise it runs them in a helper container that shares the namespace, and whose image must contain
+both programs. Calls block.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from quorate.chaos.targets.target import BeyondKernel, Condition, Unsupported
 from quorate.cluster.errors import QuorateError
 
 IMAGE_VARIABLE = "QUORATE_CHAOS_NETWORK_IMAGE"
-TIMEOUT = "30"  # Seconds until a program counts as failed.
+TIMEOUT = "30"  # The time limit for a program, in seconds.
 _JUMP = f"INPUT --jump {packets.CHAIN}"
-# One shell script, so that all links are cut as close to the same moment as possible.
+# These commands run as one shell script, so that all links are cut at nearly the same time.
 _STOP = f"""iptables-restore --wait --noflush || exit
 iptables --wait --check {_JUMP} 2> /dev/null || iptables --wait --insert {_JUMP}"""
 _PASS = f"""iptables --wait --delete {_JUMP}
@@ -41,17 +42,18 @@ class Interfaces:
         self._run = run
 
     def stop(self, sources: Mapping[str, Condition], *, one_way: Collection[str] = ()) -> None:
-        """Drop or reset packets from these addresses as the conditions say, and accept all others.
+        """Drop or reject packets from each address in *sources*, according to its `Condition`.
 
-        From addresses in *one_way*, acknowledgements are accepted too: see `packets.rules`.
+        Packets from other addresses are accepted. So are TCP acknowledgements from the addresses in
+        *one_way*; see `packets.rules`.
         """
         self._run(["sh", "-c", _STOP], packets.rules(sources, one_way=one_way))
 
     def queue(self, address: str, targets: Mapping[str, Condition]) -> None:
-        """Delay or throttle packets to these addresses, on the interface that has *address*.
+        """Delay or throttle packets to *targets*, on the interface whose own IP is *address*.
 
         Raises:
-            Unsupported: the kernel does not support it.
+            Unsupported: the kernel cannot delay or throttle packets.
         """
         interface = self._interface(address)
         self._run(["sh", "-c", f"{_unqueue(interface)}; true"], "")
@@ -102,7 +104,8 @@ def interfaces_of(engine: Engine, container: str, *, is_host: bool | None = None
     *is_host* says whether to use nsenter on the host; by default it is used if possible.
 
     Raises:
-        Unsupported: neither way is possible; the message says what is missing.
+        Unsupported: neither nsenter nor a helper container can be used. The message says what is
+            missing.
     """
     pid = engine.state(container).pid
     if is_host or (is_host is None and _is_host_of(container, pid)):
@@ -146,7 +149,8 @@ def _from_the_host(pid: int) -> Run:
 
 def _from_a_container(engine: Engine, container: str, image: str) -> Run:
     def run(command: Sequence[str], told: str) -> str:
-        # The input is passed in a variable, because stdin would need a second connection.
+        # Pass the input in an environment variable, because writing to the container's stdin would
+        # need a second connection to the Docker engine.
         script = 'printf %s "$TOLD" | "$@"'
         status, said = engine.run_beside(
             image,

@@ -1,8 +1,7 @@
 """Builds the input for iptables and tc, and reads the packet counters from their output.
 
-`network_namespaces` runs the programs. Packets are dropped where they arrive, so that a rule
-affects one direction only. They are delayed where they are sent, because only outgoing packets are
-queued.
+`network_namespaces` runs the programs. Packets are dropped at the receiver, so that a rule affects
+one direction only. They are delayed at the sender, because tc queues only outgoing packets.
 """
 
 from __future__ import annotations
@@ -12,7 +11,8 @@ from collections.abc import Collection, Iterator, Mapping
 from quorate.chaos.targets.target import Condition
 
 CHAIN = "QUORATE-CHAOS"
-_UNSHAPED_BITS = 10_000_000_000  # Bits per second of a link that is delayed, but not throttled.
+# A practically unlimited rate in bits per second, for links that are delayed but not throttled.
+_UNSHAPED_BITS = 10_000_000_000
 _FIRST_CLASS = 0x10
 
 
@@ -50,7 +50,7 @@ def packets_stopped(listing: str) -> int:
 
 
 def queues(interface: str, targets: Mapping[str, Condition]) -> str:
-    """Return input for `tc -batch`: one queue per address; all other packets pass unqueued."""
+    """Return input for `tc -batch`: one queue per address in *targets*. Other packets skip them."""
     lines = [f"qdisc add dev {interface} root handle 1: htb"]
     for number, (address, condition) in enumerate(targets.items(), start=_FIRST_CLASS):
         rate = condition.bytes_per_second

@@ -19,7 +19,10 @@ Kind = Literal["log", "snapshot"]  # The kinds of a node's files.
 
 
 class Unsupported(ConfigurationError):
-    """The target cannot do this here. The message says what is missing, and what to use instead."""
+    """The target cannot perform an operation on this host.
+
+    The message says what is missing, and what to use instead.
+    """
 
 
 class BeyondKernel(Unsupported):
@@ -28,7 +31,7 @@ class BeyondKernel(Unsupported):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Condition:
-    """The condition of a link, by default healthy. A cut or reset link has no other fault."""
+    """The faults on a network link, by default none. A cut or reset overrides the other faults."""
 
     is_cut: bool = False
     is_reset: bool = False
@@ -38,7 +41,7 @@ class Condition:
 
     @property
     def is_queueing(self) -> bool:
-        """Whether packets on the link are queued."""
+        """Whether the link is delayed or throttled, which requires a packet queue."""
         return bool(self.delay_seconds) or self.bytes_per_second is not None
 
 
@@ -46,7 +49,7 @@ WELL = Condition()
 
 
 class Target(Protocol):
-    """Nodes and workers that run until `stop`."""
+    """A cluster of nodes and workers, which runs until `stop` is called."""
 
     name: str
 
@@ -66,7 +69,7 @@ class Target(Protocol):
         """The worker's id in the cluster, or None before it has joined."""
 
     def logs(self) -> Mapping[str, str]:
-        """The log of each process, by name. Long logs are cut to their newest part."""
+        """The log of each process, by name. Of a long log, only the end is returned."""
 
     async def start(self) -> None:
         """Start the cluster and wait until it serves."""
@@ -86,10 +89,10 @@ class Target(Protocol):
         """Start a node or worker that has ended, on the same disk."""
 
     async def restart(self, name: str) -> None:
-        """Stop a node or worker with SIGTERM and start it again, which changes its `start_of`."""
+        """Stop a node or worker with SIGTERM and start it again. `start_of` shows the effect."""
 
     async def kill_all(self) -> None:
-        """Send SIGKILL to every process at once, so that only what is on disk survives."""
+        """Send SIGKILL to every process at once, so that only data written to files survives."""
 
     async def revive_all(self) -> None:
         """Start everything that has ended, nodes first."""
@@ -107,7 +110,7 @@ class Target(Protocol):
         """Start *count* more workers; return their names."""
 
     async def flip_bit(self, node: str, kind: Kind) -> str:
-        """Flip a bit on the disk of a node that has ended; return the file and the position.
+        """Flip a bit on the disk of a node that has ended; return the file name and the offset.
 
         To undo this, call `flip_bit` again or `put_disk_aside`.
 
@@ -118,7 +121,8 @@ class Target(Protocol):
     async def put_disk_aside(self, node: str) -> None:
         """Move away the data of a node that has ended, so that it starts with an empty disk.
 
-        This is how users repair a node with damaged data: the other nodes send it the data again.
+        Users repair a node with damaged data in the same way. After its restart, the node gets the
+        data again from the other nodes.
         """
 
     # Faults on the network links between nodes. `mend` undoes them; `held_back` shows their effect.
@@ -129,7 +133,7 @@ class Target(Protocol):
     async def reset(self, links: Iterable[NetworkLink]) -> None:
         """Reset the connections on these links, and refuse or reset new ones.
 
-        TCP needs both directions, so one link of a pair is enough.
+        A reset ends a TCP connection in both directions, so it is enough to name one direction.
         """
 
     async def slow(self, links: Iterable[NetworkLink], delay_seconds: float) -> None:
@@ -139,7 +143,7 @@ class Target(Protocol):
         """Limit the rate of these links."""
 
     async def lose(self, links: Iterable[NetworkLink], share: float) -> None:
-        """Lose this share of the packets. TCP retransmits them, so the nodes see delays."""
+        """Drop this fraction of the packets. TCP retransmits them, so the nodes see delays."""
 
     async def mend(self) -> None:
         """Repair every link."""
@@ -191,7 +195,8 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
     """Return the links between nodes that are not neighbours in a ring.
 
     If these links are cut, each node reaches a different majority (Jepsen's majorities-ring). In a
-    ring of three, all nodes are neighbours, so one direction of each link is returned instead.
+    ring of three, all nodes are neighbours, so the result has one direction of the link between
+    each pair instead.
     """
     names = list(nodes)
     count = len(names)

@@ -114,7 +114,7 @@ def test_only_some_of_the_nodes_can_be_cut_off(lab: Lab) -> None:
     everyone = lab.run("partition", "node1", "node2", "node3")
 
     assert "choose from node1, node2, node3\n" in workers.stderr
-    assert "leave at least one of these nodes out" in everyone.stderr
+    assert "a partition needs two sides" in everyone.stderr
 
 
 def test_there_is_one_lab_at_a_time(lab: Lab) -> None:
