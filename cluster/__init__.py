@@ -1,6 +1,7 @@
 """The replicated state machine, the Raft log, and the replica that connects them."""
 
-# Programs that run in the root directory of a clone can import this package by its former name.
+# A program that runs in the repository's root directory can still import this package as `cluster`,
+# its name in Quorate 0.1.0.
 if __name__ == "cluster":
     from quorate import former_names
 

@@ -1,10 +1,11 @@
-"""The wall time that the leader writes into log entries, based on a majority of the clocks.
+"""The wall time that the leader writes into log entries, based on a majority of the nodes' clocks.
 
 This time advances with the leader's monotonic clock and is compared with the members' wall clocks.
 If a majority of the wall clocks is ahead, for example after an outage or after the hosts slept, the
-time jumps forward. If a majority is behind, because wall clocks were set back, the time continues
-and the calendar offset changes (`state_machine/calendar.py`). Wrong clocks on less than a majority
-of the nodes therefore have no effect.
+time jumps forward. If a majority of the wall clocks was set back, the time does not go back.
+Instead, the leader reduces the calendar offset, which is added to this time to get the date
+(`state_machine/calendar.py`). So wrong clocks have no effect unless a majority of the nodes has
+them.
 """
 
 from __future__ import annotations
@@ -40,12 +41,12 @@ class MajorityClock:
         self._asked_ms: int | None = None
 
     def begin(self) -> None:
-        """Start leading: continue from the newest time in the state."""
+        """On becoming the leader, continue from the last wall time in the state machine."""
         self._base_ms = None
         self._asked_ms = None
 
     def now_ms(self) -> int:
-        """The time for a new entry."""
+        """The wall time to write into a new log entry."""
         if self._machine.version < DATES_FROM:
             return self._calendar_ms()
         if self._base_ms is None:
@@ -64,7 +65,7 @@ class MajorityClock:
         return True
 
     def decision(self) -> SetCalendar | None:
-        """The command that adjusts the calendar offset, if a majority's clocks were set back."""
+        """Return a command to correct the calendar offset if a majority's clocks were set back."""
         error_ms = self._confirmed_error_ms()
         if error_ms <= 0:
             return None
@@ -73,7 +74,7 @@ class MajorityClock:
     def agreed(self, *, since_ms: int | None = None) -> Bounds | None:
         """The time that a majority's clocks agree on; None while too few clocks are known.
 
-        Clocks that were last read before *since_ms*, a time of the event loop, are ignored.
+        Clocks that were last read before *since_ms* (in event-loop time) are ignored.
         """
         members = self._driver.engine.configuration.members
         majority = len(members) // 2 + 1
@@ -102,15 +103,16 @@ class MajorityClock:
         ]
 
     def _calendar_ms(self) -> int:
-        """This host's wall clock, moved to the nearest time that a majority agrees on."""
+        """This host's wall time, clamped to the range that a majority's clocks agree on."""
         own_ms = self._wall_ms()
         return own_ms - _distance_ms(own_ms, self.agreed())
 
     def _confirmed_error_ms(self) -> int:
-        """How far the cluster's calendar time is ahead of the majority's; negative if behind.
+        """How far the cluster's calendar time is ahead of a majority's clocks; negative if behind.
 
-        Every clock is read again before the time is corrected. With cached readings, clocks that
-        were wrong at different times could be mistaken for a majority.
+        A difference is reported only after fresh readings of the clocks confirm it. With cached
+        readings, it could seem that a majority of the clocks is wrong now, although they were wrong
+        at different times.
         """
         if self._machine.version < DATES_FROM:
             return 0
@@ -141,7 +143,7 @@ class MajorityClock:
 
 
 def _distance_ms(time_ms: int, agreed: Bounds | None) -> int:
-    """How far a time is after the agreed bounds; negative if it is before them."""
+    """How far *time_ms* is outside the range *agreed*: positive if later, negative if earlier."""
     if agreed is None:
         return 0
     if time_ms < agreed.earliest_ms:

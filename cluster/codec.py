@@ -1,12 +1,16 @@
 """Packs and unpacks commands, log entries and snapshots (msgpack).
 
 An entry is `[version, cluster time, wall time, [[origin, request, [command, …]], …]]`. A command is
-`[op code, field, …]`, in the order of its type's fields. The fields that many tasks have in common
-(their `Kind`) are packed separately, as bytes, so that they are decoded only once for all these
-tasks. An op code is never reused. New fields are appended, and their default means the same as
-their absence. A field with `since` in its metadata is left out if it and all fields after it have
-their defaults, so that older programs can read the command. A snapshot consists of the sections of
-`state_machine/snapshot/format.py`, each packed separately.
+`[op code, field, …]`, with the fields in the order in which its class declares them. The fields
+that many tasks have in common (a `Kind`: type, queue, priority and so on) are packed separately, as
+bytes, so that they are decoded only once for all these tasks.
+
+An op code is never reused. A new field is added at the end of its command, and is marked with
+`since` in its metadata. Its default value must mean the same as leaving the field out. Such fields
+are omitted from the end of a command if they have their default values, so that older versions of
+Quorate can still read the command.
+
+Each section of a snapshot (see `state_machine/snapshot/format.py`) is packed separately.
 """
 
 from __future__ import annotations
@@ -94,13 +98,15 @@ OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
 class Group(NamedTuple):
     """Commands that one node proposed together."""
 
-    origin: str  # The node's id and start token; empty for commands of the leader itself.
-    request: int  # The number that the node gave to these commands.
+    # Identifies the proposing process: its node id and a random token. Empty for commands that the
+    # leader generates itself, such as `Tick`.
+    origin: str
+    request: int  # The sequence number that the node gave to this group.
     commands: tuple[Command[Any], ...]
 
 
 class LogEntry(NamedTuple):
-    """A log entry: the commands, and the times in milliseconds at which they apply."""
+    """A log entry: its commands, and the leader's timestamps for them in milliseconds."""
 
     version: int
     cluster_time_ms: int
@@ -174,7 +180,7 @@ def unpack_entry(raw: bytes) -> LogEntry:
 
 
 def pack_outcome(replies: Sequence[Any], events: Sequence[Event]) -> bytes:
-    """Pack the result of an entry for `StateMachine.seal`, which only hashes it."""
+    """Pack an entry's replies and events, so that `StateMachine.seal` can hash them."""
     return _pack((replies, [values_of_event(event) for event in events]))
 
 
@@ -188,7 +194,7 @@ def dump_state_machine(machine: StateMachine) -> Iterator[bytes]:
 
 
 class StateMachineLoader:
-    """Builds a state machine from packed sections. Each section takes a few milliseconds."""
+    """Builds a state machine from packed sections. A section loads in a few milliseconds."""
 
     def __init__(self) -> None:
         self._loader = reader.Loader()
@@ -264,7 +270,10 @@ def _act_on_tasks(
 
 
 def _act_on_tasks_values(command: ActOnTasks) -> tuple[Any, ...]:
-    """The fields of an action. Newer fields of the filter are left out if they are not set."""
+    """The fields of *command* to pack.
+
+    Filter fields that older versions of Quorate do not know are omitted from the end if unset.
+    """
     wanted = _shortened(command.filter, _FILTER_FIELDS, ANY_TASK[_FILTER_FIELDS:])
     return command.operation_id, command.action, wanted, command.namespace
 
@@ -323,7 +332,8 @@ def _submit_values(command: Submit | SubmitEach) -> tuple[Any, ...]:
     tasks: list[tuple[Any, ...]] = []
     packed_kind, last_kind = b"", None
     for id_, payload, kind, delay_ms, run_at_ms, extras, key in command.tasks:
-        if kind is not last_kind:  # A cache lookup is slow: it hashes every field of the `Kind`.
+        # Skip the cache for a repeated `Kind`, because a lookup hashes all of its fields.
+        if kind is not last_kind:
             packed_kind, last_kind = _packed_kind(kind), kind
         extra_values = None if extras is None else values_of_extras(extras)
         tasks.append((id_, payload, packed_kind, delay_ms, run_at_ms, extra_values, key))
@@ -356,8 +366,8 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
 def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> tuple[Any, ...]:
     """Return *values* without the trailing values that equal their defaults.
 
-    Values before the index *first* are always kept. *later* contains the defaults of all other
-    values.
+    Values before the index *first* are always kept. *later* contains the defaults of the values
+    from that index on.
     """
     count = len(values)
     while count > first and values[count - 1] == later[count - 1 - first]:

@@ -1,8 +1,9 @@
 """Selects the compiled modules, if they were built from exactly the installed sources.
 
-mypyc compiles the modules that every task passes through (`hatch_build.py`). Both forms produce the
-same state from the same log, byte for byte. If a source file differs in one character from what was
-compiled, the sources are used instead. One process never uses both forms.
+mypyc compiles the modules that every task passes through (`hatch_build.py`). The compiled modules
+and their Python sources produce the same state from the same log, byte for byte. If a source file
+differs in one character from what was compiled, the sources are used instead. A process uses either
+all compiled modules or none.
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ LIBRARY = f"{GROUP}__mypyc"
 # The installed folder that has an extension module for each compiled source file.
 PACKAGE = "quorate_compiled"
 SOURCES = "SOURCES"  # The file in `PACKAGE` that stores the result of `fingerprint`.
-INTERPRETED = "QUORATE_INTERPRETED"  # If set, the compiled form is neither built nor used.
+# If this environment variable is set, compiled modules are neither built nor used.
+INTERPRETED = "QUORATE_INTERPRETED"
 
 
 def fingerprint(root: Path, sources: Iterable[str]) -> str:
-    """Return one hash of all *sources* in the folder *root*, then their names, one per line."""
+    """Return a line with the hash of all *sources* in *root*, then a line with each file name."""
     names = sorted(sources)
     digest = blake2b(digest_size=16)
     for name in names:
@@ -64,7 +66,7 @@ class Finder:
         return not self._is_forgone and self._is_current
 
     def forgo(self) -> None:
-        """Use the sources instead of the compiled modules, which cannot be patched at run time.
+        """Use the Python sources, because compiled modules cannot be patched at run time.
 
         This has no effect after a compiled module was imported.
         """

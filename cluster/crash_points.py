@@ -2,8 +2,8 @@
 
 `reach` normally does nothing. The simulator installs a callback, which `reach` calls at each point.
 With `QUORATE_CRASH_AT=name`, a real process kills itself with SIGKILL when it reaches that point.
-With `name:3`, it does so the third time. Tests find the names by searching the sources, so every
-call must pass a string literal.
+With `QUORATE_CRASH_AT=name:3`, it kills itself when it reaches the point for the third time. Tests
+find the names by searching the sources, so every call must pass a string literal.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ _armed: Callable[[str], None] | None = None
 
 
 def reach(name: str) -> None:
-    """Mark the point *name*. Does nothing unless a hook is armed."""
+    """Mark the point *name*. Does nothing unless `arm` has installed a hook."""
     if _armed is not None:
         _armed(name)
 
 
 def arm(hook: Callable[[str], None] | None) -> None:
-    """Call *hook* with the name of every point reached; None disarms."""
+    """Call *hook* with the name of every point reached; None removes the hook."""
     global _armed
     _armed = hook
 
 
 def arm_from_environment(environment: Mapping[str, str]) -> None:
-    """Arm the point that `QUORATE_CRASH_AT` names, if it is set."""
+    """If `QUORATE_CRASH_AT` is set, make the process kill itself at the point that it names."""
     wanted, _, count = environment.get("QUORATE_CRASH_AT", "").partition(":")
     if not wanted:
         return

@@ -57,7 +57,7 @@ class MemberUnknown(ChangeRefused):
 
 
 class OutcomeUnknown(QuorateError):
-    """The command may have been applied. If you repeat it, keep the ids that it contains.
+    """The command may have been applied. A retry must use the same ids, such as task ids.
 
     See the Raft dissertation, §6.3.
     """
@@ -68,7 +68,7 @@ class NotCaughtUp(QuorateError):
 
 
 class EntriesGone(QuorateError):
-    """The requested log entries are no longer kept: a snapshot replaces them."""
+    """The requested log entries were deleted, because a snapshot has replaced them."""
 
     def __init__(self, message: str, first: int) -> None:
         super().__init__(message)

@@ -31,7 +31,7 @@ class Distribution:
         return self.since(Distribution())
 
     def since(self, earlier: Distribution) -> Distribution:
-        """The durations that were added after *earlier* was copied."""
+        """The durations added since *earlier*, which is an older copy of this histogram."""
         later = Distribution()
         later._counts = list(map(sub, self._counts, earlier._counts))
         later.sum_seconds = self.sum_seconds - earlier.sum_seconds
@@ -53,7 +53,7 @@ class Distribution:
         return min(found, BOUNDS_SECONDS[-1])
 
     def up_to(self) -> Iterator[tuple[float, int]]:
-        """Each bound with the number of durations up to it. The last bound is infinite."""
+        """Yield each bucket's upper bound and cumulative count. The last bound is infinite."""
         total = 0
         for bound, count in zip((*BOUNDS_SECONDS, float("inf")), self._counts, strict=True):
             total += count

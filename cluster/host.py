@@ -1,7 +1,7 @@
 """The host that a node runs on: disk, wall clock and random generator.
 
-Network and timers come from the asyncio loop. With another host and another loop, the same code
-runs in the simulator.
+Network and timers come from the asyncio loop. The simulator runs the same code with a simulated
+host and a simulated event loop.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Host(Protocol):
         """Start the thread that writes the log, one batch at a time."""
 
     async def save(self, storage: Storage, name: str, frames: Frames) -> None:
-        """Write the frames of the current state to the file *name*.
+        """Write a snapshot of the current state, as *frames* yields it, to the file *name*.
 
         The event loop and writes to the log continue meanwhile, and the state may change.
 
@@ -50,7 +50,7 @@ class Host(Protocol):
         """A random number in [0, 1), which makes election timeouts differ between nodes."""
 
     def token(self) -> str:
-        """A new unique string, which identifies a disk, a start of a node or a connection."""
+        """A new unique string, used as the id of a disk, a connection or a node's process."""
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970 by this host's wall clock, which may be wrong."""

@@ -1,6 +1,6 @@
-"""One node's part of the cluster: creates the parts of the replica and connects them to the driver.
+"""Creates the components of one node's replica and connects them to the Raft driver.
 
-`replica.py` adds the methods for callers.
+The subclass in `replica.py` adds the public methods.
 """
 
 from __future__ import annotations
@@ -42,16 +42,16 @@ _CHECK_SECONDS = 0.01  # The minimum interval between checks that need not run o
 
 
 class Participant:
-    """One node's part of the replicated state machine, on the event loop that started it.
+    """One node's replica of the state machine. It runs on the event loop that started it.
 
-    propose   Proposals sends the command to the leader, where Leading appends it to the log with
-              the time. Driver stores the log and replicates it
-    apply     on every node: the state machine changes, Proposals returns the replies, Watches
-              publishes the events
-    read      ReadIndex finds the index that a read must see, AppliedWaiters waits until it is
-              applied
-    members   MembershipChanges adds and removes members; Snapshots sends a snapshot to a member
-              that is too far behind
+    - Writes: `Proposals` sends a command to the leader, where `Leading` timestamps it and appends
+      it to the log. `Driver` stores the log and replicates it.
+    - Committed entries: every node applies them to its state machine. Then `Proposals` returns the
+      replies to the callers, and `Watches` publishes the events.
+    - Reads: `ReadIndex` finds the log index that a read must see, and `AppliedWaiters` waits until
+      this node has applied it.
+    - Members: `MembershipChanges` adds and removes members. `Snapshots` sends a snapshot to a
+      member that is too far behind.
     """
 
     def __init__(self, settings: ReplicaSettings, *, host: Host, recovered: Recovered) -> None:
@@ -104,7 +104,8 @@ class Participant:
         """Recover from the data directory, bind the Raft address, and connect to the members.
 
         Raises:
-            StorageError: the data directory is damaged, not writable or another node's.
+            StorageError: the data directory is damaged, is not writable, or belongs to another
+                node.
             ConfigurationError: the settings contradict each other.
             OSError: the Raft address cannot be bound.
         """
@@ -250,7 +251,7 @@ class Participant:
         )
 
     def _snapshot_installed(self, place: Place) -> None:
-        """Fail proposals whose entries the snapshot replaced, and let event readers catch up."""
+        """Fail sent proposals, whose outcome is now unknown, and let event readers catch up."""
         self._applied_term = max(self._applied_term, place.term)
         self._proposals.skipped()
         self._watches.jumped()

@@ -1,6 +1,6 @@
 """The replica: the interface of the cluster for the layers above it.
 
-It delegates each call to the parts that `participant.py` connects. It knows nothing of HTTP.
+It delegates each call to the components that `participant.py` creates. It knows nothing of HTTP.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Replica(Participant):
 
         Raises:
             NotCommitted: the command was not and will not be applied; safe to repeat.
-            OutcomeUnknown: the command may have been applied. A repeat must have the same ids.
+            OutcomeUnknown: the command may have been applied. A retry must use the same ids.
         """
         return await self._proposals.add(command, timeout_seconds)
 
@@ -62,7 +62,7 @@ class Replica(Participant):
         min_index: int = 0,
         timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
     ) -> Answered[A]:
-        """Answer *query* from a state that is at least as new as requested.
+        """Answer *query* from a state that is new enough for *consistency* and *min_index*.
 
         Raises:
             NoQuorum: no leader confirmed the read in time.
@@ -127,7 +127,7 @@ class Replica(Participant):
     async def add_member(
         self, node_id: str, raft: str, *, timeout_seconds: float = CHANGE_TIMEOUT_SECONDS
     ) -> None:
-        """Add the node *node_id* at the Raft address *raft*: it catches up and then votes.
+        """Add the node *node_id* at the Raft address *raft*. It votes once it has caught up.
 
         If it is a member already, this does nothing.
 
@@ -155,7 +155,7 @@ class Replica(Participant):
     ) -> None:
         """Transfer leadership to *to*, or to the member with the most complete log.
 
-        Raises the errors of `remove_member`.
+        Raises the same errors as `remove_member`.
         """
         await self._membership_changes.ask("lead", to, timeout_seconds=timeout_seconds)
 
@@ -172,9 +172,9 @@ class Replica(Participant):
     def watch(self, after: Position | From = From.NOW) -> Watch:
         """Return a stream of all events after the given position, in order. Close it after use.
 
-        Events that this node applied before the call come from the event history in the state. If
-        the position comes from another node and this node has not reached it yet, the stream waits
-        until it has.
+        Events that this node applied before the call come from the event history in the state. A
+        position that was read on another node may be ahead of this node. The stream then waits
+        until this node has caught up.
 
         Raises:
             EventsLost: events after this position are no longer kept.
@@ -196,11 +196,12 @@ class Replica(Participant):
         """Return a page of the applied entries of this node's log.
 
         Without *from_index*, these are the newest entries. With *before_index*, only entries before
-        this index are returned. With *has_events*, the page also has the events of its entries, as
-        far as they are still kept.
+        this index are returned. With *has_events*, the page also has the events of its entries, if
+        those events are still stored.
 
         Raises:
-            EntriesGone: the log no longer has these entries. The error names the oldest one left.
+            EntriesGone: the log no longer has these entries. The error gives the index of the
+                oldest entry that the log still has.
         """
         page = cut_out(
             self._engine.log,
@@ -237,5 +238,5 @@ class Replica(Participant):
         return usage(self.machine, self._engine.log, self._storage)
 
     def cluster_now_ms(self) -> int:
-        """The current cluster time as this node estimates it, for computing ages."""
+        """This node's estimate of the current cluster time, used to compute how old a task is."""
         return self._view.cluster_now_ms()

@@ -1,9 +1,12 @@
 """Computes the times at which a schedule is due, from its cron expressions or its interval.
 
 The state machine must not use this module, because its results depend on the host's time zone data.
-cronsim interprets the expressions as Debian's cron does. In autumn, clocks repeat an hour. During
-this hour, a schedule is due once if its minute and hour are fixed, and twice if one of them begins
-with `*`. If clocks skip a fixed time in spring, the schedule is due right after the skipped hour.
+
+The cronsim library interprets the expressions as Debian's cron does. When daylight saving time
+ends, one hour occurs twice. A schedule with a fixed minute and hour is due only in the first of
+these two hours. If its minute or hour field begins with `*`, it is due in both. When daylight
+saving time begins, one hour is skipped. A schedule with a fixed time in that hour is due right
+after it.
 """
 
 from __future__ import annotations
@@ -29,7 +32,8 @@ _ALIASES = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_UNTIL_SUNDAY = re.compile(r"-sun\b", re.IGNORECASE)  # cronsim reads "-sun" as "-0".
+# Matches a range that ends on Sunday. cronsim would read "-sun" as "-0", so it is replaced by "-7".
+_UNTIL_SUNDAY = re.compile(r"-sun\b", re.IGNORECASE)
 _MINUTE_MS = 60_000
 _YEARS_MAX = 50  # How far ahead to search for a matching date. cronsim has the same limit.
 
@@ -63,7 +67,7 @@ def zone_of(name: str) -> ZoneInfo:
     """
     try:
         return ZoneInfo(name)
-    except (ValueError, OSError, LookupError):  # `Europe`, a directory, raises an OSError.
+    except (ValueError, OSError, LookupError):  # OSError: the name is a directory, like `Europe`.
         raise ValueError(f"unknown time zone {name!r:.64}") from None
 
 
@@ -71,7 +75,7 @@ def check_cron(expression: str) -> None:
     """Check a cron expression.
 
     Raises:
-        ValueError: it is invalid, or matches no moment in the next 50 years.
+        ValueError: it is invalid, or matches no date within 50 years.
     """
     _parse(expression)
     if next(_of_cron(expression, zone_of("UTC"), 0), None) is None:
@@ -91,7 +95,7 @@ def _of_cron(expression: str, zone: ZoneInfo, after_ms: int) -> Iterator[int]:
 
 @lru_cache(maxsize=1_024)
 def _parse(expression: str) -> tuple[str, tuple[int, ...]]:
-    """Return the five fields from the minute to the weekday as text, and the seconds.
+    """Split *expression* into a five-field cron string and the seconds that it matches.
 
     The seconds are handled here, because cronsim applies the rules for repeated and skipped hours
     only to expressions with five fields.
@@ -105,7 +109,7 @@ def _parse(expression: str) -> tuple[str, tuple[int, ...]]:
     return " ".join(written.split()[-5:]), tuple(sorted(seconds))
 
 
-@lru_cache(maxsize=16_384)  # Many schedules share an expression, so they share the result.
+@lru_cache(maxsize=16_384)  # Cached, because many schedules use the same expression.
 def _next_minute(fields: str, zone: ZoneInfo, minute: int) -> int | None:
     """The next match after *minute*, in minutes since 1970; None if there is none for 50 years."""
     now = datetime.fromtimestamp(minute * 60, zone)
@@ -113,7 +117,7 @@ def _next_minute(fields: str, zone: ZoneInfo, minute: int) -> int | None:
     try:
         if "*" in (minutes[0], hours[0]):
             return _next_shown(fields, now, minute)
-        # During an hour that is repeated, cronsim may return a moment that has already passed.
+        # During an hour that is repeated, cronsim may return a time that has already passed.
         for moment in CronSim(fields, now):
             following = int(moment.timestamp()) // 60
             if following > minute:
@@ -126,8 +130,8 @@ def _next_minute(fields: str, zone: ZoneInfo, minute: int) -> int | None:
 def _next_shown(fields: str, now: datetime, minute: int) -> int | None:
     """The next minute whose local time matches the cron *fields*.
 
-    cronsim is called without a time zone. Given one, it misses matches after a half-hour daylight
-    saving change.
+    cronsim is called without a time zone, because with a time zone it misses matches after a
+    daylight saving change of half an hour.
     """
     shown = now.replace(tzinfo=None)
     repeated = _offset(now, fold=0) - _offset(now, fold=1)
@@ -146,9 +150,13 @@ def _offset(moment: datetime, *, fold: int) -> timedelta:
 def _first_shown(
     fields: str, after: datetime, zone: tzinfo | None, fold: int, minute: int
 ) -> int | None:
-    """The first minute after *minute* whose local time matches *fields* and is past *after*."""
+    """Return the first minute after *minute* whose local time matches *fields*.
+
+    The search starts at the local time *after*. *minute* and the result are in minutes since 1970.
+    """
     for shown in CronSim(fields, after):
-        # Give up if every match is a local time that a clock change skips.
+        # Limit the search, because every match might fall into an hour that daylight saving time
+        # skips.
         if shown.year > after.year + _YEARS_MAX:
             break
         moment = shown.replace(tzinfo=zone, fold=fold)

@@ -41,12 +41,13 @@ class ReplicaSettings:
     # The memory quota for tasks, which takes effect when this node becomes the leader. None keeps
     # the current quota.
     memory_bytes_max: int | None = None
-    segment_bytes: int = SEGMENT_BYTES  # The log is deleted in segments of this size.
+    # The size of one log file. The log is deleted in whole files.
+    segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log since the last snapshot exceeds either limit.
     snapshot_bytes: int = LOG_BYTES
     snapshot_entries: int = SNAPSHOT_ENTRIES
-    # How much of the log before a snapshot is kept. A follower that lacks only these entries gets
-    # them from the log, and needs no snapshot.
+    # How much of the log that a snapshot covers is kept anyway. A follower that lacks only these
+    # entries gets them from the log, and needs no snapshot.
     tail_bytes: int = TAIL_BYTES
     tail_entries: int = TAIL_ENTRIES
     # Limits for commands that are not applied yet: see `replication/admission.py`.

@@ -2,8 +2,8 @@
 
 A disk that was restored from a copy lacks votes and entries that other members rely on. Until the
 node has caught up, it does not stand for election, and it votes as if it still had the log that it
-once held (Raft, §5.4.1). So it rejects candidates that lack the lost entries. Nothing else is
-restricted: what the node acknowledges from now on is on its disk.
+once held (Raft, §5.4.1). So it rejects candidates that lack the lost entries. No other restriction
+is needed, because the entries that the node acknowledges from now on really are on its disk.
 
 Builds on `voters.py`.
 """
@@ -26,13 +26,16 @@ class Recognizer(Electorate):
     def __init__(self, settings: EngineSettings) -> None:
         self.memory = settings.memory
         self._led_term = 0  # The newest term in which this node was the leader.
-        # Whether another member remembers a start of this node that this disk has no record of.
+        # True if another member has recorded a startup of this node that is not recorded on this
+        # disk.
         self._has_forgotten = False
         self._ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
         super().__init__(settings)
-        self._first_term = self.term  # All votes in later terms were cast by this process.
+        # The term at startup. Any vote in a later term was cast by this process.
+        self._first_term = self.term
 
-    # These properties compare this node's log with its earlier log and with the peers' logs.
+    # These properties compare this node's log with the log that it once had, and with the peers'
+    # logs.
 
     @property
     def end(self) -> Position:
@@ -46,12 +49,12 @@ class Recognizer(Electorate):
 
     @property
     def standing(self) -> Position:
-        """The position that a candidate's log must reach to get this node's vote."""
+        """The (term, index) that a candidate's log must reach to get this node's vote."""
         return max(self.end, self.memory.owed)
 
     @property
     def is_outdone(self) -> bool:
-        """Whether a connected member has reported a newer log."""
+        """Whether a connected member has reported a log that is newer than this node's."""
         counting = [peer for peer in self._ends if self._is_linked_member(peer)]
         return any(self._ends[peer] > self.end for peer in counting)
 
@@ -84,7 +87,7 @@ class Recognizer(Electorate):
     def _held(self, index: int, term: int) -> Held | None:
         """The entry at *index* or the last durable entry, whichever is earlier.
 
-        None if the log no longer contains it.
+        Returns None if the log no longer contains that entry.
         """
         index = min(index, self.log.durable_index)
         log_term = self.log.term_at(index)
@@ -102,10 +105,10 @@ class Recognizer(Electorate):
     def told(
         self, teller: str, end: Position, committed: Held, records: Iterable[DiskRecord]
     ) -> None:
-        """Process a report from *teller*.
+        """Process a report about disks from the peer *teller*.
 
         *end* is the end of the sender's log. *committed* is the newest entry that the sender knows
-        to be committed. *records* are the sender's records of disks.
+        to be committed. *records* is what the sender knows about each node's disk.
         """
         is_news = teller not in self._ends or not self._has_forgotten
         self._ends[teller] = end
@@ -115,19 +118,20 @@ class Recognizer(Electorate):
             else:
                 self.memory.merge(record)
         if self._has_forgotten and is_news:
-            # It is unknown how many entries this disk has lost, so assume that it had the newest
-            # log.
+            # It is unknown how many entries this disk has lost, so assume that its log was as new
+            # as the newest log that any peer has reported.
             self.memory.owe(max(self.memory.owed, *self._ends.values()))
         self._check_commit(teller, committed)
         self._give_up_lost_entries()
 
     def _compare(self, teller: str, record: DiskRecord) -> None:
-        """Check this disk against *record*, the record of it that the peer *teller* sent."""
+        """Compare this disk with *record*, which is what the peer *teller* knows about it."""
         is_continued = self.memory.is_continued(record)
         is_whole = self.term >= record.term and (self.term, *self.end) >= record.held
         if is_continued and is_whole:
             if record.term == self._first_term:
-                self.withhold_vote(record.term)  # The disk may have lost a vote in that term.
+                # This node may have voted in that term and lost the record of its vote.
+                self.withhold_vote(record.term)
             return
         if not is_continued:
             self._has_forgotten = True
@@ -150,9 +154,10 @@ class Recognizer(Electorate):
         is_kept = committed.log_index >= self.log.first_index
         if is_kept and self.log.term_at(committed.log_index) != committed.log_term:
             logger.error(
-                "ACKNOWLEDGED TASKS ARE LOST: this node leads without entry %d of term %d, which "
-                "%s knows to be committed. Data directories were restored from older copies, and "
-                "their nodes started while %s was not reachable. Copy all data directories now",
+                "ACKNOWLEDGED TASKS ARE LOST: this node is the leader but lacks entry %d of term "
+                "%d, which %s knows to be committed. Some data directories were restored from "
+                "older copies, and their nodes started while %s was not reachable. Copy all data "
+                "directories now",
                 committed.log_index, committed.log_term, teller, teller,
             )  # fmt: skip
 

@@ -1,13 +1,14 @@
-"""Exchanges reports between nodes: what each node knows of the disks of all nodes.
+"""Exchanges reports in which each node tells the others what it knows about every node's disk.
 
 Each side of a new connection first sends such a report. A starting node neither votes nor
 replicates until every other member has reported. By then it knows whether its disk was restored
-from an older copy. `disk_copies.py` decides that, not this module.
+from an older copy. That check is in `disk_copies.py`.
 
-The wait is limited, because a member may be gone. All nodes may start at once, for example after a
-power failure. If some of their disks are older copies, the slowest node may be the only one that
-still has the newest tasks. So when all nodes start at once, the limit is longer. The timeout starts
-only once a majority has reported, because a minority could not make progress anyway.
+The wait for reports has a timeout, because a member may be down. All nodes may start at once, for
+example after a power failure. If some of their disks are older copies, the slowest node may be the
+only one that still has the newest tasks. So when all nodes start at once, the timeout is longer.
+This longer timeout starts only once a majority has reported, because a minority could not make
+progress anyway.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from quorate.cluster.transport.wire import Channel, pack_frame
 
 logger = logging.getLogger(__name__)
 
-DISKS_VERSION = 3  # The first state machine version whose nodes support these messages.
+# Nodes that support at least this state machine version understand these reports.
+DISKS_VERSION = 3
 REMEMBER_SECONDS = 2.0  # How often changed records are saved and sent.
 
 Frame = tuple[PeerConnection, Channel, Any]
@@ -52,7 +54,7 @@ class DiskExchange:
         self._begin = begin
         self._fail = fail
         self._awaited: set[str] = set()  # Members that have not reported yet.
-        self._early: list[Frame] = []  # Frames that arrive while this node waits.
+        self._early: list[Frame] = []  # Frames buffered during the wait for reports.
         self._timer: asyncio.TimerHandle | None = None
         self._deadline: asyncio.TimerHandle | None = None  # Ends the wait for reports.
         self._writing: asyncio.Future[None] | None = None
@@ -86,7 +88,7 @@ class DiskExchange:
     def peer_connected(self, connection: PeerConnection) -> None:
         """Send this node's records before any other message.
 
-        Peers with an older version of Quorate send no records, so do not wait for theirs.
+        If the peer runs an older version of Quorate, it sends no records, so stop waiting for it.
         """
         assert connection.greeting is not None
         if connection.greeting.machine_version < DISKS_VERSION:
@@ -107,7 +109,8 @@ class DiskExchange:
                 starts = self._engine.memory.start
                 self._engine.told(connection.peer, (term, index), *told)
                 if self._engine.memory.start != starts:
-                    # `Memory.follow` renumbered this node's startup, so send the updated records.
+                    # The report changed this node's startup count (see `Memory.follow`), so send
+                    # the updated records to all peers.
                     self._tell_all()
                 # Save now, so that the record of the peer's latest startup is not lost.
                 self._write()
@@ -118,7 +121,7 @@ class DiskExchange:
                 raise WireError(f"invalid message about disks: {content!r:.80}")
 
     def _heard(self, peer: str, *, is_starting: bool) -> None:
-        """Note that *peer* has reported. *is_starting* means that it still waits for reports."""
+        """Record that *peer* has reported. If *is_starting*, the peer also awaits reports."""
         self._awaited.discard(peer)
         members = self._engine.configuration.members
         if not is_starting:
@@ -138,7 +141,8 @@ class DiskExchange:
     def _give_up(self) -> None:
         if self._awaited:
             logger.info(
-                "starting without a report from %s, which may know that this disk is an old copy",
+                "starting without a report from %s: if this node's disk was restored from an "
+                "older copy, that may go undetected",
                 ", ".join(sorted(self._awaited)),
             )
             self._awaited.clear()

@@ -1,15 +1,16 @@
 """The records that a node keeps of all disks, to detect disks restored from older copies.
 
-Operators restore volumes and snapshots of virtual machines. A restored disk has the right
-incarnation (`identity.py`), but lacks votes and entries that other members rely on. So each node
-keeps a record of every disk that it has had contact with. A record contains the latest startup of
-the disk's node, and the last log entry that the disk is known to hold. The node sends these records
-on each new connection (`disk_exchange.py`), and the receiver compares its own disk with them
-(`disk_copies.py`). A disk that was not restored is never behind these records.
+An operator may restore a node's disk from a snapshot of a volume or a virtual machine. The restored
+disk still has the expected incarnation (the random id of the disk, see `identity.py`), but it lacks
+votes and entries that other members rely on. So each node keeps a record of every disk that it has
+had contact with. A record contains the latest startup of the disk's node, and the last log entry
+that the disk is known to hold. The node sends these records on each new connection
+(`disk_exchange.py`), and the receiver compares its own disk with them (`disk_copies.py`). If the
+disk lacks a startup or an entry that a peer has recorded for it, the disk must be an older copy.
 
 The records are in a small file, which is written every few seconds and at each start. If the
 changes of the last seconds are lost, an older copy may remain undetected, but nothing else fails.
-Older programs ignore the file.
+Older versions of Quorate ignore the file.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ logger = logging.getLogger(__name__)
 
 FILE = "disks"
 _VERSION = 1
-_TOKENS_MAX = 32  # How many of its own startups a node records. Older startups cannot be checked.
+# How many of its own startups a node records. Peers' records of older startups cannot be checked.
+_TOKENS_MAX = 32
 _RECORDS_MAX = 64  # How many disks a node remembers, including those of former members.
 _NUMBER_MAX = 2**62
 
@@ -38,7 +40,7 @@ NOWHERE: Position = (0, 0)
 
 
 class Held(NamedTuple):
-    """An observation of a log: during *term*, it held entry *log_index* of term *log_term*.
+    """Records that during *term*, a node's log contained entry *log_index* of term *log_term*.
 
     Within a term a log only grows, and terms only rise. So on an intact disk the triple (*term*,
     *log_term*, *log_index*) never decreases.
@@ -58,14 +60,15 @@ class DiskRecord(NamedTuple):
 
     node_id: str
     incarnation: str
-    # The number of the node's newest start with this disk. `token` is a random id of that start.
+    # How many times the node has started with this disk. `token` is the random id of its latest
+    # startup.
     start: int = 0
     token: str = ""
     term: int = 0  # The newest term that the disk's node is known to have seen.
     held: Held = Held()
 
     def merged(self, newer: DiskRecord) -> DiskRecord:
-        """Combine both records, with the newest value of each fact."""
+        """Combine both records, keeping the newer value of each field."""
         is_later = newer.start > self.start
         return self._replace(
             start=newer.start if is_later else self.start,
@@ -82,7 +85,7 @@ class Memory:
         self.node_id = node_id
         self.incarnation = incarnation
         self.start = 0  # How many times a node has started with this disk.
-        self.tokens: list[str] = []  # The random tokens of the newest starts, the newest last.
+        self.tokens: list[str] = []  # The random ids of recent startups, oldest first.
         # If this disk has lost entries, the position at which its log once ended.
         self.owed: Position = NOWHERE
         self.committed = Held()  # The newest entry that is known to be committed.
@@ -106,7 +109,7 @@ class Memory:
         return age >= 0 and self.tokens[-1 - age] == record.token
 
     def follow(self, record: DiskRecord) -> None:
-        """Renumber this startup to follow the one in *record*, which this disk had lost."""
+        """Continue the startup count from *record*, whose startup is missing from this disk."""
         token = self.tokens[-1]
         self.tokens = [record.token]
         self._continue(record.start, token)
@@ -148,7 +151,10 @@ class Memory:
         return zlib.crc32(body).to_bytes(4, "little") + body
 
     def unpack(self, content: bytes) -> None:
-        """Load what `pack` returned. Facts about a former incarnation of this disk are ignored.
+        """Load what `pack` returned.
+
+        If the content was saved under another incarnation of this disk, only the records of other
+        disks are loaded.
 
         Raises:
             ValueError: the content is damaged or has another version.
@@ -170,10 +176,12 @@ class Memory:
 def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
     """Load the disk records from the data directory, and durably record this node startup.
 
-    *owner* is the node's id and the incarnation of its disk; *start* is the token of this start.
+    *owner* is the node's id and the incarnation of its disk; *start* is the random id of this
+    startup.
 
     If the file is missing or damaged, a new one is created. The other members then treat this disk
-    as restored from an older copy, which costs little.
+    as an older copy. That does little harm: the node is restricted in elections only until it has
+    caught up.
     """
     memory = Memory(*owner)
     if FILE in storage.names():

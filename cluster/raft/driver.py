@@ -1,4 +1,4 @@
-"""Runs the engine on an asyncio loop. Sends a message only when what it reports is on disk.
+"""Runs the Raft engine on an asyncio loop, and delays messages until their log changes are on disk.
 
     tick  →  everything it appended, terms and votes included, becomes one generation of the log
           →  the log thread writes it with one write and one fdatasync; the event loop continues
@@ -38,11 +38,11 @@ from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
 
 Outbox = list[tuple[PeerConnection, Message]]
 
-_TIMER_RESOLUTION_SECONDS = 0.001  # A timer of uvloop can run this much too early.
+_TIMER_RESOLUTION_SECONDS = 0.001  # uvloop's timers can fire this much too early.
 
 
 class DriverHooks(Protocol):
-    """What the driver calls on its owner. All methods run on the event loop; none may raise."""
+    """Callbacks from the driver to its owner. They run on the event loop and must not raise."""
 
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         """Apply one committed entry. *command* is None for an internal entry of the engine."""
@@ -75,7 +75,7 @@ class Seen(NamedTuple):
 
 
 class Driver:
-    """One member: the engine with its log, connections and timers."""
+    """Runs one member's Raft engine, and manages its log, connections and timers."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class Driver:
         self._log.close()
 
     def wake(self) -> None:
-        """Schedule one tick for the next turn of the loop, however often this is called."""
+        """Schedule a tick for the next event-loop iteration, unless one is already scheduled."""
         if self._scheduled is None and not self.is_stopped:
             self._scheduled = self._loop.call_soon(self.turn)
 
@@ -243,7 +243,8 @@ class Driver:
         connection = self.mesh.connections.get(peer)
         if connection is None or connection.is_congested:
             return True
-        # All messages that wait for the disk are sent as one frame, and frames are limited in size.
+        # Limit the peer's messages that wait in the outbox for the disk write. They will be sent as
+        # a single frame, and a frame has a maximum size.
         return self._outbox_bytes.get(connection, 0) > WRITE_BUFFER_BYTES_MAX
 
     def needs_snapshot(self, peer: str) -> None:
@@ -286,7 +287,7 @@ class Driver:
         self.turn()
 
     def turn(self) -> None:
-        """Tick now instead of when `wake` scheduled it. Must not be called from a hook."""
+        """Tick now, and cancel any tick that `wake` scheduled. Must not be called from a hook."""
         if self._scheduled is not None:
             self._scheduled.cancel()
             self._scheduled = None
@@ -318,7 +319,7 @@ class Driver:
             self._plan_batch()
 
     def _flush(self) -> None:
-        """Write all changes as one generation, and send the outbox after they are durable."""
+        """Write all log changes as one batch, and send the queued messages once it is durable."""
         if self._is_writing:
             return  # `_written` flushes again when the current write finishes.
         outbox, self._outbox = self._outbox, []
@@ -344,7 +345,7 @@ class Driver:
         outbox: Outbox,
         writer: asyncio.Future[None],
     ) -> None:
-        """Called when *generation* is durable: send and apply what depended on it."""
+        """Once *generation* is written, send the messages and apply the entries that awaited it."""
         try:
             writer.result()
         except OSError as error:
@@ -367,7 +368,7 @@ class Driver:
             self.turn()
 
     def fail(self, error: BaseException) -> None:
-        """Stop this node: continuing could violate a guarantee."""
+        """Stop this node, because continuing after *error* would be unsafe."""
         self.is_stopped = True
         self._hooks.failed(error)
 

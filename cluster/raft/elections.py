@@ -1,8 +1,8 @@
 """Leader elections: pre-votes, votes and leadership transfer.
 
 Because of pre-votes, a node whose event loop stalled, or whose network was down, cannot replace a
-healthy leader (Raft dissertation, §9.6; §4.2.3 on voters that still hear their leader). Leadership
-transfer is §3.10. Builds on `disk_copies.py`.
+healthy leader (Raft dissertation, §9.6). A node that still hears from its leader refuses to vote
+(§4.2.3). Leadership transfer is described in §3.10. Builds on `disk_copies.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from quorate.cluster.raft.disk_copies import Recognizer
 from quorate.cluster.raft.disk_records import Position
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 
-_TURN_SECONDS = 0.03  # Seconds between the pre-votes of two members after their leader has died.
+# After the leader has died, the members start their pre-votes this many seconds apart.
+_TURN_SECONDS = 0.03
 
 
 class Elector(Recognizer):
@@ -24,7 +25,8 @@ class Elector(Recognizer):
         self._prevote_term = 0  # The term of the current pre-vote; 0 if there is none.
         # Unanswered pre-vote requests, and when they were received: see `_reconsider`.
         self._withheld: dict[str, tuple[float, Message]] = {}
-        self._is_forced = False  # Whether the leader itself asked for the next election.
+        # Whether this node is campaigning because of a leadership transfer.
+        self._is_forced = False
         self._transfer_to: str | None = None
         self._transfer_until = 0.0
         self._leader_heard_at = float("-inf")
@@ -32,15 +34,16 @@ class Elector(Recognizer):
         self._is_leader_gone = False
         super().__init__(settings)
         self._random = settings.random
-        # A node that just started need not wait for a leader: it starts a pre-vote soon, which
-        # does not disturb a cluster that has a leader.
+        # A node that just started begins a pre-vote without waiting a full election timeout. This
+        # is harmless, because a pre-vote does not disturb an existing leader.
         self.look_for_leader_at(self.clock() + self.timing.heartbeat * (1 + settings.random()))
 
     def begin(self) -> None:
         """Set the first election deadline, letting a member with a newer log campaign first.
 
-        Raft is safe with any candidate. But disks may have lost entries without any member
-        noticing. The member with the newest log is the most likely to still have them.
+        Raft itself does not need this order. It helps if disks have lost entries without any member
+        noticing, because the member with the newest log is the most likely to still have those
+        entries.
         """
         # The random wait keeps nodes that start at the same time from splitting the votes.
         wait = self.timing.heartbeat * self._random()
@@ -49,7 +52,7 @@ class Elector(Recognizer):
         self.look_for_leader_at(max(self.election_deadline, self.clock() + wait))
 
     def peer_disconnected(self, peer: str) -> None:
-        """Note that the connection to *peer* broke; if it was the leader, start a pre-vote soon."""
+        """Record a broken connection. If *peer* is the leader, start a pre-vote soon."""
         self.remember()
         super().peer_disconnected(peer)
         if peer == self.leader and not self.is_leader:
@@ -91,7 +94,8 @@ class Elector(Recognizer):
 
     def follows(self) -> None:
         if self.is_leader:
-            self.remember()  # The next leader can use what this node knows of the members' logs.
+            # Record how much of the log each member has, so that the next leader can learn it.
+            self.remember()
         self._transfer_to = None
         self._roster.dismiss_learners()
 
@@ -100,7 +104,7 @@ class Elector(Recognizer):
         self._maintain_members()
 
     def heard_leader_until(self, when: float) -> None:
-        """Note that the previous leader was active until *when* and no longer leads."""
+        """Record that the previous leader was active until *when* and no longer leads."""
         self._leader_heard_at = when
         self._is_leader_gone = True
 
@@ -115,7 +119,7 @@ class Elector(Recognizer):
         self._prevote_term = 0
 
     def _mind_the_election(self) -> None:
-        """Start a pre-vote when the deadline passes; pysyncobj would ask for votes at once."""
+        """Start a pre-vote when the election deadline passes. pysyncobj itself has no pre-vote."""
         if self._withheld and not self._hears_a_leader():
             self._reconsider()
         if self.is_leader or self.election_deadline > self.clock():
@@ -148,9 +152,9 @@ class Elector(Recognizer):
     def _reconsider(self) -> None:
         """Answer pre-vote requests that were deferred because the leader still seemed alive.
 
-        The first peer that notices the leader's death asks too early: this node heard from the
-        leader so recently that it still considers the leader alive. The peer repeats its request
-        only after an election timeout, so the first request stays valid until then.
+        A peer may notice the leader's death and ask for a pre-vote while this node still considers
+        the leader alive. The peer would ask again only after an election timeout. So this node
+        keeps the request for that long, and answers as soon as it no longer hears from the leader.
         """
         withheld, self._withheld = self._withheld, {}
         oldest = self.clock() - self.timing.election_min
@@ -163,8 +167,9 @@ class Elector(Recognizer):
 
         If two nodes ask at the same time and grant each other's requests, both campaign and split
         the votes. To prevent this, the node with the older log gives up its own pre-vote; if both
-        logs are equal, the node with the higher id does. That node always withdraws before it can
-        count the peer's grant, because the peer's request arrives first on the same connection.
+        logs are equal, the node with the higher id gives up. A node always gives up before the
+        peer's grant reaches it, because the peer sent its own request before that grant, on the
+        same connection.
         """
         mine, theirs = self.standing, _end_in(message)
         if theirs < mine:
@@ -203,7 +208,7 @@ class Elector(Recognizer):
         return True
 
     def _rule_vote(self, peer: str, message: Message) -> bool:
-        """Count a vote, but only from members, and only one from each (defect D13)."""
+        """Count at most one vote from each member, and none from other nodes (defect D13)."""
         if message["from_term"] == message["term"] == self.term and self.is_candidate:
             self.note_term(peer, self.term)
             if self._roster[peer].is_counted:
@@ -213,7 +218,7 @@ class Elector(Recognizer):
         return False
 
     def _rule_campaign(self, peer: str, message: Message) -> bool:
-        """The leader transfers leadership to this node: hold an election at once."""
+        """Start an election at once, because the leader is transferring leadership to this node."""
         may_lead = self.is_member and not self.is_behind_itself
         if message["term"] == self.term and peer == self.leader and may_lead:
             self._is_forced = True
@@ -250,5 +255,5 @@ class Elector(Recognizer):
 
 
 def _end_in(message: Message) -> Position:
-    """The last position of a candidate's log, from its request."""
+    """The term and index of the candidate's last log entry, as given in its request."""
     return message["last_log_term"], message["last_log_index"]

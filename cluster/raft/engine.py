@@ -1,9 +1,9 @@
-"""The consensus engine: pysyncobj as a sans-I/O core, with rules that make it safe.
+"""The consensus engine: pysyncobj as a sans-I/O core, with fixes that make it safe.
 
 It uses no sockets, files or timers. Messages enter through `receive` and leave through the hook
-`send`; `tick` does what is due. The driver sends a message only after everything that the message
-reports as stored is on disk. The engine consists of seven classes, each derived from the previous
-one:
+`send`; `tick` runs the elections and the replication that are due. If a message says that something
+is stored, the driver sends it only after that data is on disk. The engine consists of seven
+classes, each derived from the previous one:
 
     Stock       pysyncobj's state under plain names             pysyncobj_adapter.py
     Electorate  who may vote, and where each member's log ends  voters.py
@@ -13,8 +13,8 @@ one:
     Replicator  what a leader sends, and the acknowledgements   log_replication.py
     Engine      dispatches messages and applies entries         this file
 
-pysyncobj by itself loses acknowledged writes. Comments name the defects of pysyncobj that a method
-prevents, with their numbers (D1 … D19) in `docs/raft.md`.
+pysyncobj by itself loses acknowledged writes. `docs/raft.md` lists its defects as D1 to D19. Where
+a method works around a defect, a comment gives that number.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ _NUMBERS = frozenset(
     }
 )
 _NUMBER_MAX = 2**62
-# How far a peer's term may exceed this node's. Constant elections would take more than a week to
-# raise the term this much.
+# How far a peer's term may exceed this node's. Even nonstop elections would take more than a week
+# to raise the term this much.
 _TERM_LEAP_MAX = 1_000_000
 APPLY_SECONDS = 0.02  # The time budget for applying entries in one event-loop iteration.
 
@@ -58,8 +58,9 @@ class Engine(Replicator):
     def is_serving(self) -> bool:
         """Whether this node leads a formed cluster and has applied an entry of its own term.
 
-        Before that it does not know which entries are committed (Raft, §8). False during a
-        leadership transfer, when the leader accepts no commands.
+        Until a leader has applied such an entry, it does not know which entries are committed
+        (Raft, §8). The result is also False during a leadership transfer, when the leader accepts
+        no commands.
         """
         return (
             self.is_leader
@@ -69,15 +70,15 @@ class Engine(Replicator):
         )
 
     def leader_contact(self) -> float:
-        """Seconds since the last contact with the leader or, on the leader, with a majority."""
+        """Seconds since this node heard from the leader, or from a majority if it is the leader."""
         if not self.is_leader:
             return self.clock() - self._leader_heard_at
         needed = len(self.configuration.members) // 2
         return max(0.0, self.clock() - self.answered_at()[needed - 1]) if needed else 0.0
 
     def follows(self) -> None:
-        # If this node is stepping down, its leadership counts as active up to the last time that a
-        # majority answered it.
+        # If this node is stepping down, record the last time that a majority answered it as its
+        # last contact with a leader.
         if self.is_leader:
             self.heard_leader_until(self.clock() - self.leader_contact())
         super().follows()
@@ -110,7 +111,7 @@ class Engine(Replicator):
         return any(self._lacks_entries(peer, progress) for peer, progress in self._roster.items())
 
     def tick(self) -> None:
-        """Do what is due: hold elections, count votes and acknowledgements, and send entries."""
+        """Hold an election if one is due. As the leader, commit entries and send new ones."""
         self.next_batch_at = math.inf
         self._mind_the_election()
         if self.is_leader:  # On a follower, pysyncobj's tick would only hold elections.
@@ -127,10 +128,10 @@ class Engine(Replicator):
         self._replicate_news()
 
     def apply_committed(self, apply: Callable[[int, int, bytes | None], None]) -> bool:
-        """Apply committed entries that are on this disk, for a limited time. True if some are left.
+        """Apply committed, durable entries for up to `APPLY_SECONDS`. Return True if more remain.
 
-        If an entry fails, the error is raised and the entry is not tried again. pysyncobj would
-        hang or apply it twice (defects D6, D7).
+        If applying an entry raises an exception, the exception propagates and the entry is not
+        retried. pysyncobj would hang or apply it twice (defects D6, D7).
         """
         log, applied = self.log, self.applied_index
         until = self.certain_index
@@ -138,7 +139,7 @@ class Engine(Replicator):
             return False
         first = log.first_index
         if applied + 1 < first:
-            raise BrokenPromise(f"the state ends at {applied}, but the log starts at {first}")
+            raise BrokenPromise(f"the applied index is {applied}, but the log starts at {first}")
         deadline = self.clock() + APPLY_SECONDS
         for command, index, term in log[applied + 1 - first : until + 1 - first]:
             reach("engine.before_apply")
@@ -150,7 +151,7 @@ class Engine(Replicator):
         return self.applied_index < until
 
     def compact(self, index: int) -> list[str]:
-        """Delete the entries before *index*, which a durable snapshot holds; see `Log.compact`."""
+        """Delete the entries before *index*, which are in a durable snapshot. See `Log.compact`."""
         reach("engine.before_compaction")
         self._base = self.configuration_at(index)
         return self.log.compact(index)
@@ -158,7 +159,7 @@ class Engine(Replicator):
     # Outgoing messages.
 
     def dispatch(self, peer: str, message: Message, *, is_urgent: bool = False) -> bool:
-        """Send *message*, adding this node's term as every message requires (defect D13)."""
+        """Add this node's term to *message* and send it. pysyncobj would omit it (defect D13)."""
         message["from_term"] = self.term
         if message["type"] == "request_vote":
             message["forced"] = self._is_forced
@@ -232,7 +233,7 @@ _RULES: dict[str, Callable[[Engine, str, Message], bool]] = {
 }
 
 # Messages of these types rarely change anything. Each function returns the values that such a
-# message may change. The engine compares these values before and after it processes the message.
+# message may change. `receive` asks for a tick only if the message did change them.
 _CALLS_IF_CHANGED: dict[str, Callable[[Engine], object]] = {
     "heartbeat": Engine._followed,
     "heartbeat_ack": Engine._confirmed_round,

@@ -1,7 +1,8 @@
 """What a follower accepts from its leader: entries, commits, heartbeats, and a snapshot's position.
 
 pysyncobj would truncate entries that it must keep, and commit entries too early. To prevent this,
-every append message is rewritten here (D1, D2, D4, D11). Builds on `elections.py`.
+every append message is rewritten here (defects D1, D2, D4 and D11 in `docs/raft.md`). Builds on
+`elections.py`.
 """
 
 from __future__ import annotations
@@ -22,15 +23,16 @@ class Follower(Elector):
 
     def __init__(self, settings: EngineSettings) -> None:
         self._keep_tail = False
-        # (term, index): this log is known to match the log of that term's leader up to that index.
+        # A pair (term, index). Up to `index`, this log is known to match the log of the leader of
+        # `term`.
         self._matched = (0, 0)
         super().__init__(settings)
 
     def installed(self, index: int, term: int, configuration: Configuration) -> None:
         """Continue from a snapshot that was just installed, and tell the leader.
 
-        Entries of the log that follow the snapshot are kept (D4). The commit index moves to the end
-        of the snapshot and no further, whatever the log holds (D1).
+        Entries of the log that follow the snapshot are kept (defect D4). The commit index advances
+        only to the end of the snapshot, even if the log has later entries (defect D1).
         """
         if self.log.term_at(index) != term:
             self.log.restart_at(index, term)
@@ -62,14 +64,14 @@ class Follower(Elector):
         return True
 
     def _strip_matching_prefix(self, message: Message) -> None:
-        """Remove the entries that this node already has from an append message.
+        """Rewrite an append message so that it omits the entries that this node already has.
 
         This prevents the truncation of acknowledged entries (defect D2).
 
         pysyncobj deletes all entries after `prevLogIdx`, even those that match, so a delayed append
         would remove entries that a majority relies on. pysyncobj also commits up to the end of this
-        node's log, although only entries up to the last new entry are known to match the leader's
-        log (Raft, figure 2).
+        node's log, although only the entries up to the last one in the message are known to match
+        the leader's log (Raft, figure 2).
         """
         self._keep_tail = False
         log, entries = self.log, message["entries"]
@@ -121,7 +123,7 @@ class Follower(Elector):
         return False
 
     def _rule_committed(self, _peer: str, message: Message) -> bool:
-        """Learn the new commit index at once instead of with the next append. Sends no answer.
+        """Process a commit index that the leader sent ahead of its next append. Sends no answer.
 
         Commits only entries that are known to match the leader's log.
         """
@@ -143,7 +145,10 @@ class Follower(Elector):
             self.log.deleteEntriesFrom(index - self.log.first_index)
 
     def answer(self, peer: str, next_index: int | None) -> None:
-        """Answer an append. After a mismatch, ask for all uncommitted entries (defect D11)."""
+        """Answer an append.
+
+        If the logs do not match, ask for all entries after this node's commit index (defect D11).
+        """
         is_reset = next_index is None
         if next_index is None:
             next_index = max(self.commit_index, self.log.first_index) + 1

@@ -1,7 +1,7 @@
 """The identity of a node: its id, and the incarnation of its disk.
 
-The incarnation is a random token, drawn when the data directory is created. A member that returns
-with another incarnation has lost its log and its votes, so its vote must not count.
+The incarnation is a random id that is generated when the data directory is created. A member that
+returns with another incarnation has lost its log and its votes, so its vote must not count.
 """
 
 from __future__ import annotations
@@ -28,11 +28,13 @@ class Identity(NamedTuple):
     incarnation: str
 
 
-UNCLAIMED = Identity("", "")  # A restored backup belongs to the first node that starts with it.
+# The identity in a directory that was restored from a backup. The first node that starts with the
+# directory replaces this with its own identity.
+UNCLAIMED = Identity("", "")
 
 
 def leave_unclaimed(storage: Storage) -> None:
-    """Let the next node that starts with *storage* claim it, even though it contains a log."""
+    """Mark *storage* as unowned, so that any node can start with it although it has a log."""
     write_file(storage, _FILE, _pack(UNCLAIMED))
 
 
@@ -67,7 +69,8 @@ def claim(storage: Storage, *, node_id: str, incarnation: str) -> Identity:
         stored = Identity(node_id, incarnation)
         write_file(storage, _FILE, _pack(stored))
     elif names == [_FILE]:
-        # There is no log, so this disk has never voted or has lost its votes.
+        # There is no log, so this node either never voted or has lost its votes. A new incarnation
+        # is safe in both cases.
         stored = stored._replace(incarnation=incarnation)
         reach("identity.before_rewritten")
         write_file(storage, _FILE, _pack(stored))

@@ -23,7 +23,8 @@ class Timing:
     election_min: float = 0.5
     election_max: float = 1.0
     heartbeat: float = 0.1
-    leader_fallback: float = 1.0  # How long a leader without a majority waits before it steps down.
+    # A leader steps down if it has not heard from a majority for this long.
+    leader_fallback: float = 1.0
     joint_start: float = 5.0  # How long nodes that start together wait for the slowest one.
 
     @classmethod
@@ -42,14 +43,14 @@ class Timing:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Start:
-    """Where a member starts: the position of its newest snapshot, and the members at that time."""
+    """A member's starting point: the last index and the configuration of its newest snapshot."""
 
     configuration: Configuration
-    index: int = 1  # Every pysyncobj log begins with the same first entry.
+    index: int = 1  # Without a snapshot: entry 1, which is the same in every pysyncobj log.
 
 
 class EngineHooks(Protocol):
-    """What the engine calls on its owner, from within `receive` or `tick`."""
+    """Callbacks from the engine to its owner. They are called during `receive` or `tick`."""
 
     def send(self, peer: str, message: Message, *, is_urgent: bool) -> None:
         """Send *message* to *peer* after the log is durable, or earlier if its type is in `AHEAD`.
@@ -71,7 +72,8 @@ class EngineHooks(Protocol):
 class EngineSettings:
     """The engine's arguments."""
 
-    memory: Memory  # Records of disks, with this node's id and the incarnation of its disk.
+    # What this node knows about all disks, including its own id and its disk's incarnation.
+    memory: Memory
     start: Start
     log: Log
     hooks: EngineHooks

@@ -4,8 +4,9 @@ All changes of one engine tick form one generation: one frame, one write, one fd
 stored in segments (`segments.py`). The first frame of each segment repeats the current term and
 vote, so that older segments can be deleted.
 
-The state already holds the data of applied entries. To save memory, the log therefore *evicts* the
-commands of older applied entries, and reads them from the disk if they are needed again.
+The state machine already holds the data of applied entries. To save memory, the log therefore
+*evicts* the commands of older applied entries, and reads them from the disk if they are needed
+again.
 
 The camel-case methods implement the journal interface of pysyncobj.
 """
@@ -39,7 +40,7 @@ from quorate.cluster.raft.storage import AppendFile, Storage
 SEGMENT_BYTES = 16 * 1024 * 1024
 REGULAR = b"\x00"  # The first byte of an entry for the state machine. A no-op begins with 1.
 PLACEHOLDER = b"\x01"  # pysyncobj's no-op. Replaces an entry whose content is in a snapshot.
-EVICTED = REGULAR + b"evicted"  # Replaces a command that is only on the disk.
+EVICTED = REGULAR + b"evicted"  # Stands in for a command that was evicted from memory.
 
 
 class Generation(NamedTuple):
@@ -54,7 +55,7 @@ class Generation(NamedTuple):
 
 
 def entry_gone(index: int, first: int) -> EntriesGone:
-    """The error for a request for the entry *index*, if the log starts at *first*."""
+    """The error to raise when entry *index* is requested but the log starts at *first*."""
     return EntriesGone(f"entry {index} is no longer kept; the log starts at entry {first}", first)
 
 
@@ -92,11 +93,12 @@ class Log:
         self._small_frame_bytes = segment_bytes // 8192
         # For each evicted log index: the location of its frame, and the size of its command.
         self._evicted: dict[int, tuple[FramePlace, int]] = {}
-        self._sealed_index = self.last_index  # The last entry of the newest sealed generation.
+        # The last log index at the time of the latest call to `seal`.
+        self._sealed_index = self.last_index
 
     @classmethod
     def recover(cls, storage: Storage, *, segment_bytes: int = SEGMENT_BYTES) -> Log:
-        """Read the log from disk and cut off a torn end.
+        """Read the log from disk and cut off a partly written last frame.
 
         Raises:
             StorageDamaged: a frame is damaged or missing.
@@ -105,10 +107,10 @@ class Log:
         return cls(storage, replay(storage), segment_bytes=segment_bytes)
 
     def begin_after_snapshot(self, index: int, term: int) -> None:
-        """Check at start that the log continues the snapshot at *index*; 0 means no snapshot.
+        """At startup, check that the log continues from the snapshot at *index* (0: no snapshot).
 
         If the log ends before the snapshot or contradicts it, the snapshot came from another node.
-        The log is then restarted after the snapshot.
+        In that case the log's entries are discarded, and the log continues from the snapshot.
 
         Raises:
             StorageDamaged: entries between the snapshot and the log are missing.
@@ -137,7 +139,9 @@ class Log:
         return self._entries[index - self.first_index][2]
 
     def batch(self, index: int, entries_max: int, bytes_max: int) -> list[Entry]:
-        """The entries from *index* on, within both limits. The first entry may have any size.
+        """Return the entries from *index* on, limited by *entries_max* and *bytes_max*.
+
+        The first entry is returned even if it is larger than *bytes_max*.
 
         Raises:
             StorageError: see `read`.
@@ -199,9 +203,9 @@ class Log:
         return start
 
     def compact(self, index: int) -> list[str]:
-        """Delete the entries before *index*, which a snapshot holds.
+        """Delete the entries before *index*. A snapshot must already contain them.
 
-        This does nothing if the log was meanwhile restarted at a later entry.
+        No entry is deleted if `restart_at` has meanwhile moved the start of the log past *index*.
 
         Returns:
             The segments that are no longer needed, for `drop` to remove.
@@ -212,7 +216,7 @@ class Log:
         self.configurations = [entry for entry in self.configurations if entry[1] >= index]
         obsolete = []
         for name, end in self._segment_ends.items():
-            # Delete segments only in their order. A later segment may record that entries of an
+            # Segments must be deleted oldest first. A later segment may record that entries of an
             # earlier segment were truncated. If only the later one were deleted, the next start
             # would find a gap in the log.
             if end >= index or name == self._segment_name:
@@ -236,7 +240,7 @@ class Log:
 
     @property
     def is_dirty(self) -> bool:
-        """Whether there are changes that belong to no generation yet."""
+        """Whether there are changes that `seal` has not yet collected for writing."""
         return bool(self._records)
 
     def seal(self) -> Generation:
@@ -330,14 +334,14 @@ class Log:
     @overload
     def __getitem__(self, item: slice) -> list[Entry]: ...
     def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
-        """The entries as they are in memory. Use `read` to get the commands of applied entries."""
+        """Return entries from memory. If their commands may have been evicted, use `read`."""
         return self._entries[item]
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - pysyncobj's
-        """Store nothing: after a start, the node learns the commit index from the leader."""
+        """Store nothing: after a restart, the node learns the commit index from the leader."""
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802 - pysyncobj's name
         return 1

@@ -1,11 +1,13 @@
 """What a leader sends (entries, commit indexes, heartbeats), and how it counts the answers.
 
-The number of unanswered entries is limited, and an acknowledgement is never revoked within a term
-(D2, D13, D19). Builds on `follower.py`.
+The leader limits how many unacknowledged entries it sends to a follower, and a delayed message
+cannot undo an acknowledgement from the same term (defects D2, D13 and D19 in `docs/raft.md`).
+Builds on `follower.py`.
 
-A follower that has clients gets entries and commit indexes at once. The fastest followers that form
-a majority with the leader get entries at once, too. All other entries and commit indexes are sent
-in batches, because no client waits for them. Batches save the followers much processing time.
+A follower that is serving clients gets entries and commit indexes at once. The fastest followers
+also get entries at once, but only as many of them as the leader needs for a majority. All other
+entries and commit indexes are sent in batches, because no client waits for them. Batches save the
+followers much processing time.
 """
 
 from __future__ import annotations
@@ -26,8 +28,8 @@ STALL_TIMEOUTS = 5  # A leader steps down if a disk write takes this many electi
 FLIGHT_ENTRIES = 4_096  # The limit for entries that were sent to a follower but not acknowledged.
 BATCH_SECONDS = 0.01  # The time between two batches for a follower without clients.
 # After a request from a follower, the leader assumes for this long that the follower has clients.
-# This must be much less than 2 s, because even an idle follower asks for the commit index every 2
-# s.
+# Even an idle follower asks for the commit index every 2 s. This value must be much lower than
+# that, or every follower would always seem to have clients.
 CLIENTS_SECONDS = 0.2
 
 
@@ -36,11 +38,11 @@ class Replicator(Follower):
 
     def __init__(self, settings: EngineSettings) -> None:
         self.round = 0  # The newest heartbeat round of this leader, for `ReadIndex`.
-        self.next_batch_at = math.inf  # When the next tick is needed for a delayed message.
+        self.next_batch_at = math.inf  # When the next delayed batch must be sent.
         super().__init__(settings)
 
     def peer_connected(self, peer: str, incarnation: str) -> None:
-        """As the leader, send *peer* a heartbeat at once: it may have missed a round."""
+        """As the leader, send *peer* a heartbeat at once, in case it missed one while offline."""
         super().peer_connected(peer, incarnation)
         if self.is_leader and peer in self._roster.active():
             self._send_heartbeat(peer)
@@ -52,7 +54,7 @@ class Replicator(Follower):
             progress.has_clients_until = self.clock() + CLIENTS_SECONDS
 
     def begin_round(self) -> int:
-        """Ask every follower whether this node still leads; see `has_confirmed`."""
+        """Start a heartbeat round to confirm that this node still leads; see `has_confirmed`."""
         self.round += 1
         for peer, progress in self._roster.items():
             if progress.is_linked:
@@ -64,7 +66,7 @@ class Replicator(Follower):
         return self.is_leader and self._confirmed_round() >= round_number
 
     def mind_the_disk(self, seconds: float) -> None:
-        """As the leader, send heartbeats during a disk write that has taken *seconds*.
+        """As the leader, keep sending heartbeats during a disk write that began *seconds* ago.
 
         If the write takes too long, step down so that another member leads.
         """
@@ -111,8 +113,9 @@ class Replicator(Follower):
     def _is_needed(self, progress: Progress) -> bool:
         """Whether this follower must get new entries at once.
 
-        This is true if the follower is one of the fastest ones that make up a majority, if its vote
-        does not count yet, or during a leadership transfer.
+        This is true for the fastest followers, as many as the leader needs for a majority. It is
+        also true for a follower whose vote does not count yet, and for all followers during a
+        leadership transfer.
         """
         if self._transfer_to is not None or not progress.is_counted:
             return True
@@ -154,7 +157,7 @@ class Replicator(Follower):
         )
 
     def _lacks_entries(self, peer: str, progress: Progress) -> bool:
-        """Whether *peer* lacks entries, and the limits allow sending it some now."""
+        """Whether *peer* lacks entries and flow control allows sending it some now."""
         return (
             self.log.first_index < progress.next_index <= self.log.last_index
             and progress.is_linked

@@ -24,11 +24,11 @@ class LogThread(Executor):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()  # None ends the thread.
-        self._thread: threading.Thread | None = None  # It starts with the first job.
+        self._thread: threading.Thread | None = None  # Started when the first job is submitted.
         self._is_shut_down = False
 
     def submit(self, fn: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
-        """Return an asyncio future, which `run_in_executor` passes on without wrapping it."""
+        """Queue a job. The result is an asyncio future, so `run_in_executor` need not wrap it."""
         if self._is_shut_down:
             raise RuntimeError("the log thread was shut down")
         if self._thread is None:
@@ -39,7 +39,7 @@ class LogThread(Executor):
         return future
 
     def shutdown(self, wait: bool = True, **_options: bool) -> None:
-        """End the thread after the jobs that it already has."""
+        """End the thread once it has finished the jobs that are already queued."""
         self._is_shut_down = True
         self._jobs.put(None)
         if wait and self._thread is not None:
@@ -64,7 +64,7 @@ class LogThread(Executor):
 
 
 def run_on(thread: Executor, work: Callable[[], None]) -> asyncio.Future[None]:
-    """Like `run_in_executor`, but without its slow checks if *thread* is a `LogThread`."""
+    """Run *work* on *thread*. For a `LogThread`, bypass `run_in_executor` and its slow checks."""
     if isinstance(thread, LogThread):
         future: asyncio.Future[None] = thread.submit(work)
         return future

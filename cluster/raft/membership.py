@@ -5,11 +5,12 @@ replaces or removes one member, and is appended only after the leader's own no-o
 (Ongaro's dissertation, §4.1, and his correction of 2015,
 https://groups.google.com/g/raft-dev/c/t4xj6dJTP6E).
 
-A configuration names the incarnation of each member's disk. A member that returns with another
-incarnation has lost its log and its votes. Its votes and acknowledgements do not count until it has
-caught up and a new configuration names its new incarnation. To make this safe from the first write
-on, a cluster is *formed* only after all members have connected. Until then every vote and commit
-needs all of them.
+A configuration names the incarnation (the random id) of each member's disk. A member that returns
+with another incarnation has lost its log and its votes. Its votes and acknowledgements do not count
+until it has caught up and a new configuration names its new incarnation. This rule must hold from
+the first write on, so a new cluster counts as *formed* only after all members have connected and
+their incarnations are recorded. Until then, elections and commits need all members instead of a
+majority.
 """
 
 from __future__ import annotations
@@ -47,12 +48,14 @@ class Configuration(NamedTuple):
     """The members, sorted by id."""
 
     stage: Stage
-    cluster_id: str  # Empty until the cluster forms, unless it was restored from a backup.
+    # Empty until the cluster forms. A cluster that was restored from a backup has an id from the
+    # start.
+    cluster_id: str
     members: tuple[Member, ...]
 
     @property
     def votes_needed(self) -> int:
-        """How many members must agree, including the candidate or leader."""
+        """The quorum size for elections and commits, including the candidate or leader itself."""
         if self.stage is not Stage.FORMED:
             return len(self.members)
         return len(self.members) // 2 + 1
@@ -87,7 +90,7 @@ class Configuration(NamedTuple):
         return self._replace(members=tuple(m for m in self.members if m.id != node_id))
 
     def joined_by(self, members: tuple[Member, ...]) -> Configuration:
-        """Return this snapshot's configuration. If the cluster is unformed, use *members*.
+        """Return this configuration, with its members replaced by *members* if it is `UNFORMED`.
 
         After a backup was restored, the configuration in the snapshot has no members until the
         cluster has formed. Until then, the members in the settings are used.

@@ -1,8 +1,8 @@
 """Estimates a peer's wall clock from its pings. The network delay limits the accuracy.
 
 Each ping contains the sender's wall clock and the time of the last ping that it received, so that
-both sides can compute the round trip (Mills, RFC 5905, section 8). Older programs send empty pings,
-from which no clock can be read.
+both sides can compute the round trip (Mills, RFC 5905, section 8). Older versions of Quorate send
+empty pings, from which no clock can be read.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class Bounds(NamedTuple):
 
 
 class PeerClock:
-    """The clock readings of one connection: what to send, and what the peer has sent."""
+    """Builds the pings for one connection, and tracks the clock readings in the peer's pings."""
 
     __slots__ = ("_came_ms", "_round_trip_ms", "_sent_ms", "_wall_ms", "answered_ms")
 
@@ -32,9 +32,11 @@ class PeerClock:
     def ping(
         self, *, wall_ms: int, now_ms: int, is_question: bool
     ) -> tuple[int, int, int | None, int]:
-        """Return the next ping: our wall clock, our loop time, the peer's last ping and its age.
+        """Return the next ping to send.
 
-        With *is_question*, the peer's last ping is left out. This makes the peer answer at once.
+        A ping contains this node's wall clock, its event-loop time, the send time of the peer's
+        last ping, and how long ago that ping arrived. With *is_question*, the send time is None,
+        which asks the peer to answer at once.
         """
         if self._wall_ms is None or is_question:
             return wall_ms, now_ms, None, 0

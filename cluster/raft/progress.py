@@ -33,7 +33,7 @@ class Progress:
 
     def __init__(self, node: Any, next_index: int) -> None:
         self.node = node  # pysyncobj's object for this peer.
-        self.incarnation = ""  # The incarnation of the peer's disk, from its last greeting.
+        self.incarnation = ""  # The id of the peer's disk, sent when the peer last connected.
         self.is_linked = False
         self.is_counted = False  # Whether the peer is a member whose votes and answers count.
         self.next_index = next_index  # The next entry to send.
@@ -62,8 +62,8 @@ class Progress:
         """Whether the peer has the whole log or keeps up with it. Must be called repeatedly.
 
         If the log grows constantly, no follower ever has all of it. So a follower catches up in
-        rounds: in each round, it gets the entries that existed when the round started. A follower
-        that needs less than *seconds* for a round keeps up (dissertation, §4.2.1).
+        rounds: in each round, it gets the entries that existed when the round started. If a round
+        takes less than *seconds*, the follower counts as caught up (dissertation, §4.2.1).
         """
         if self.match_index < self._goal:
             return False
@@ -127,7 +127,7 @@ class Roster:
         self._active = {peer: self._all[peer] for peer in sorted(self._members)}
 
     def connect(self, peer: str, incarnation: str, next_index: int) -> Progress:
-        """Record a new connection. Entries lost with the old connection are sent again."""
+        """Record a new connection. Entries that were lost on the old one will be resent."""
         progress = self._known(peer, next_index)
         if progress.incarnation != incarnation:
             progress.incarnation = incarnation
@@ -164,7 +164,7 @@ class Roster:
     def reached_by(
         self, configuration: Configuration, own: int, value: Callable[[Progress], int]
     ) -> int:
-        """The highest value that at least `votes_needed` members have reached.
+        """The highest value, such as a heartbeat round, that a quorum of members has reached.
 
         *own* is this node's value.
         """

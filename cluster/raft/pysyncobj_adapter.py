@@ -1,9 +1,9 @@
-"""Adapts pysyncobj 0.3.17: readable names for its private state, and no I/O of its own.
+"""Wraps pysyncobj 0.3.17: gives its private state readable names, and keeps it from doing I/O.
 
 No other module imports pysyncobj. All private names that Quorate uses are listed here and checked
-at start. The adapter keeps pysyncobj from resolving names, opening files, polling descriptors,
-compacting the log and forwarding commands. What pysyncobj must do differently is declared in
-`Rules`, which the engine's classes implement.
+at start. The adapter keeps pysyncobj from resolving host names, opening files, polling descriptors,
+compacting the log and forwarding commands. `Rules` declares the methods that replace pysyncobj's
+own, and the engine's classes implement them.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class PlainState(PrivateState):
         self._SyncObj__newAppendEntriesTime = 0
         self._next_tick_at = -math.inf
 
-    # These methods access pysyncobj's state for the other members.
+    # These methods access what pysyncobj knows about the other members.
 
     def set_members(self, others: set[Node], linked: set[Node]) -> None:
         """Set the other members, and whether each one is connected."""
@@ -126,7 +126,7 @@ class PlainState(PrivateState):
             self._next_tick_at = -math.inf
 
     def note_answer(self, node: Node) -> None:
-        """Record that *node* answered this leader now."""
+        """Record the current time as the time of *node*'s last answer to this leader."""
         self._SyncObj__lastResponseTime[node] = self.clock()
 
     def answered_at(self) -> list[float]:
@@ -139,10 +139,10 @@ _NOBODY = ""  # Not a valid id. Stored as this node's vote in a term in which it
 
 
 def _is_true(record: logging.LogRecord) -> bool:
-    """Whether a log message of pysyncobj also applies to Quorate.
+    """Whether to keep a message from pysyncobj's logger. One of them is wrong for Quorate.
 
-    pysyncobj reports that every late append truncates applied entries. Quorate truncates only on a
-    conflict, and a conflict with committed entries stops the node (`follower.py`).
+    When a delayed append arrives, pysyncobj logs that it is truncating applied entries. Quorate
+    truncates only on a conflict, and stops if committed entries conflict (`follower.py`).
     """
     return not str(record.msg).startswith("truncating already-applied")
 
@@ -166,7 +166,7 @@ _PRIVATE_METHODS = (
 
 
 class Peer(Node):
-    """A node whose hash is the same in every process, so that sets have the same order."""
+    """A node whose hash is the same in every process, so that set order is reproducible."""
 
     def __init__(self, node_id: str) -> None:
         super().__init__(node_id)
@@ -189,15 +189,15 @@ class Rules(Protocol):
 
     @abstractmethod
     def answer(self, peer: str, next_index: int | None) -> None:
-        """Answer an append: the logs match before *next_index*. None means that they conflict."""
+        """Tell the leader that the logs match before *next_index*, or conflict if it is None."""
 
     @abstractmethod
     def truncate(self, index: int) -> None:
-        """Delete the entries from *index* on, if they really conflict (defect D2)."""
+        """Delete the entries from *index* on, if they conflict with the leader's (defect D2)."""
 
     @abstractmethod
     def campaigns(self) -> None:
-        """An election starts. Votes from earlier elections do not count in it."""
+        """Called when this node starts an election. Discards the votes from earlier elections."""
 
     @abstractmethod
     def elected(self) -> None:
@@ -205,7 +205,7 @@ class Rules(Protocol):
 
     @abstractmethod
     def follows(self) -> None:
-        """This node becomes a follower or a candidate, or remains one."""
+        """Called when this node's role is set to follower or candidate, even if it is unchanged."""
 
 
 class Stock(PlainState, SyncObj, Rules):
@@ -234,8 +234,8 @@ class Stock(PlainState, SyncObj, Rules):
                 leaderFallbackTimeout=timing.leader_fallback,
                 connectionTimeout=timing.election_max * 10,  # Unused: `Mesh` checks connections.
                 appendEntriesUseBatch=True,
-                appendEntriesBatchSizeBytes=1 << 40,  # Never reached: no chunked commands (D18).
-                logCompactionMinEntries=1 << 40,  # Never reached: Quorate compacts the log itself.
+                appendEntriesBatchSizeBytes=1 << 40,  # Never split a command (defect D18).
+                logCompactionMinEntries=1 << 40,  # Never compact the log: Quorate does that itself.
                 logCompactionMinTime=1 << 40,
                 dynamicMembershipChange=False,  # Quorate manages membership (defect D3).
             ),
@@ -254,7 +254,7 @@ class Stock(PlainState, SyncObj, Rules):
         self.election_deadline = when
 
     def look_for_leader_later(self) -> None:
-        """Set the election deadline a random timeout from now."""
+        """Set the election deadline to the current time plus a random election timeout."""
         timeout = float(self._SyncObj__generateRaftTimeout())
         self.election_deadline = self.clock() + timeout
 
@@ -264,7 +264,7 @@ class Stock(PlainState, SyncObj, Rules):
         self.look_for_leader_later()
 
     def step_down(self, term: int) -> None:
-        """Become a follower without a leader, in *term* or the current term if that is newer."""
+        """Become a follower with no known leader. Advance to *term* if it is a later term."""
         if term > self.term:
             self._SyncObj__setCurrentTerm(term, None)
         self._SyncObj__setState(FOLLOWER)
@@ -309,7 +309,7 @@ class Stock(PlainState, SyncObj, Rules):
 
     @property
     def _SyncObj__raftElectionDeadline(self) -> float:  # noqa: N802 - pysyncobj's name
-        """When pysyncobj starts an election by itself: never, except within `hold_election`."""
+        """pysyncobj's deadline. It is infinite, so that only `hold_election` starts an election."""
         return 0.0 if self._is_electing else math.inf
 
     @_SyncObj__raftElectionDeadline.setter

@@ -1,12 +1,14 @@
 """The log's segment files: how frames are written, and how the log is read at start.
 
-A frame is a header (magic, body bytes, generation, body CRC, header CRC) and a msgpack list of
-records. A segment is named after its first generation.
+A frame is a header (magic, body length, generation, body CRC, header CRC) and a msgpack list of
+records. Each frame holds one generation (one atomic batch of changes), and a segment is named after
+the number of its first generation.
 
-The last frame may be *torn* (too short, or zeros from some point on). It was never durable and
-nobody relied on it, so it is cut off. A complete frame with a wrong checksum is *damaged*, even if
-it is the last frame. Its content may have been acknowledged, so the node must not continue without
-it (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+The last frame may be *torn* (too short, or zeros from some point on). Such a frame was never fully
+synced, so nothing in it was acknowledged, and it is cut off. A complete frame with a wrong checksum
+is *damaged*, even if it is the last frame. Its content may have been acknowledged, so the node must
+not continue without it (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
+FAST 2018).
 """
 
 from __future__ import annotations
@@ -28,14 +30,16 @@ Record = tuple[Any, ...]
 VERSION = 1
 SUFFIX = ".log"
 
-# Record kinds, the first item of each record.
+# The record types. The first item of each record is its type.
 ENTRY, TRUNCATE, VOTE, SEGMENT = range(4)
 
-_HEADER = struct.Struct("<4sIQI")  # Magic, body bytes, generation, body CRC; then the header's CRC.
+# Magic, body length, generation and body CRC. The CRC of these four fields follows them.
+_HEADER = struct.Struct("<4sIQI")
 _CRC = struct.Struct("<I")
 _MAGIC = b"QLG1"
 _FRAME_BYTES = _HEADER.size + _CRC.size
-_END = b"\xa5"  # The last byte of every body. If it is zero, the end was never written.
+# The last byte of every body. If a zero is found in its place, the write was incomplete.
+_END = b"\xa5"
 
 
 class FramePlace(NamedTuple):
@@ -73,7 +77,7 @@ def names(storage: Storage) -> list[str]:
 
 
 def replay(storage: Storage) -> Replay:
-    """Read all segments. If the last one has a torn end, this end is durably cut off.
+    """Read all segments. If the last frame was only partly written, remove it from the disk.
 
     Raises:
         StorageDamaged: a frame is damaged or missing.
@@ -120,8 +124,9 @@ class Replay:
             self._storage.remove(name)  # The segment's first frame is torn, so nothing is left.
             return
         if is_last:
-            # The content may exist only in the page cache. If an fsync failed before the restart,
-            # another fsync would not write the content. So the file is written again.
+            # Write the whole file again, because its content may exist only in the page cache.
+            # Calling fsync is not enough: if an fsync failed before the restart, a second one would
+            # not write the affected pages.
             reach("log.before_rewritten")
             write_file(self._storage, name, content[:offset])
             reach("log.after_rewritten")
@@ -155,9 +160,9 @@ class Replay:
         return body
 
     def _torn(self, name: str, offset: int, *, is_last: bool) -> bytes | None:
-        """Return None for a torn frame, which only the last segment may have."""
+        """Handle a partly written frame: return None in the last segment, and raise in others."""
         if not is_last:
-            raise self._damaged(name, offset, "the segment ends early, but is not the last one")
+            raise self._damaged(name, offset, "a segment other than the last one ends early")
         return None
 
     def _damaged(self, name: str, offset: int, reason: str) -> StorageDamaged:

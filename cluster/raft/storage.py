@@ -36,7 +36,7 @@ class AppendFile(Protocol):
 
 
 class Draft(Protocol):
-    """A new file, which gets its name when it is committed."""
+    """A temporary file, which gets its final name when `commit` is called."""
 
     def add(self, content: bytes) -> None:
         """Append *content*, which is not durable yet."""
@@ -49,7 +49,7 @@ class Draft(Protocol):
 
 
 class Storage(Protocol):
-    """A directory of named files. The simulator implements one with torn writes and bit rot."""
+    """A directory of named files. The simulator's implementation adds torn writes and bit rot."""
 
     def names(self) -> list[str]:
         """The sorted file names, excluding uncommitted temporary files (drafts)."""
@@ -70,7 +70,7 @@ class Storage(Protocol):
         """Start a new file."""
 
     def remove(self, name: str) -> None:
-        """Delete *name* durably. The file may be missing."""
+        """Delete *name* durably. It is not an error if the file is missing."""
 
     def path(self, name: str) -> str:
         """Where the file *name* is, for use in messages."""
@@ -96,7 +96,7 @@ def sync(descriptor: int) -> None:
 
 
 def open_draft(directory: Path, *, prefix: str = "tmp") -> Draft:
-    """Start a new file in a directory that need not be a data directory.
+    """Start a new file in any directory, not necessarily a node's data directory.
 
     Until it is committed, its name begins with *prefix* and ends with `.tmp`.
 
@@ -142,7 +142,7 @@ class Directory:
                 f"data directory {path} is in use by another process. "
                 "Stop that process, or give this node another directory"
             ) from error
-        for draft in path.glob("*.tmp"):  # A process that was killed left these drafts.
+        for draft in path.glob("*.tmp"):  # Temporary files left behind by a killed process.
             draft.unlink()
 
     def names(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""The members whose votes count, from the newest configuration in the log.
+"""Tracks which members may vote, according to the newest configuration in the log.
 
 A configuration takes effect when it is appended and is undone when it is truncated; `membership.py`
 has the rules. Builds on `pysyncobj_adapter.py`.
@@ -17,7 +17,7 @@ from quorate.cluster.raft.segments import Entry
 
 
 class Electorate(Stock):
-    """The members, and for each one its connection, disk and log position."""
+    """The part of the engine that tracks each member's connection, disk and log position."""
 
     def __init__(self, settings: EngineSettings) -> None:
         self.incarnation = settings.memory.incarnation
@@ -43,8 +43,9 @@ class Electorate(Stock):
     def may_send_ahead(self) -> bool:
         """Whether entries may be sent before this node's own disk has them.
 
-        False if this node is a majority by itself: an entry that it sent early would count as
-        committed before the entry is on any disk, and a learner would apply it.
+        False if this node is the only voting member. In that case an entry counts as committed
+        before it is on any disk, so a learner that received the entry early would apply it too
+        soon.
         """
         return self.is_leader and self.configuration.votes_needed > 1
 
@@ -101,7 +102,7 @@ class Electorate(Stock):
         )
 
     def incarnation_of(self, peer: str) -> str | None:
-        """The incarnation of *peer*'s disk from its greeting; None if it is not connected."""
+        """The disk incarnation that *peer* sent when it connected; None if it is not connected."""
         progress = self._roster.get(peer)
         return progress.incarnation if progress is not None and progress.is_linked else None
 
@@ -189,7 +190,8 @@ class Electorate(Stock):
         if all(known.get(member.id) for member in self.configuration.members):
             names = repr(sorted(known.items())).encode()
             made_id = blake2b(names, digest_size=8, person=b"quorate-cluster").hexdigest()
-            cluster_id = self.configuration.cluster_id or made_id  # A restored cluster has an id.
+            # A cluster that was restored from a backup already has an id.
+            cluster_id = self.configuration.cluster_id or made_id
             reach("engine.before_forming")
             self._append(self.configuration.bound(known, cluster_id=cluster_id).pack())
             self._adopt_configuration()
@@ -197,9 +199,10 @@ class Electorate(Stock):
     def _readmit(self) -> None:
         """Readmit a member that returned with a new disk, in two steps.
 
-        First, the leader appends a configuration without a disk incarnation for this member. Only
-        the other members can commit it, and they will not do so for a deposed leader. Once the
-        member has caught up, a second configuration records its new incarnation.
+        First, the leader appends a configuration without a disk incarnation for this member. The
+        member's acknowledgements do not count, so only the other members can commit this
+        configuration, and they will not do so for a deposed leader. Once the member has caught up,
+        a second configuration records its new incarnation.
 
         With a single step, the old majority (with the lost disk) and the new one (with the new
         disk) might not overlap. A deposed leader could then count the new disk towards its majority

@@ -1,9 +1,9 @@
 """Backpressure: limits the commands and reads that are in progress on this node.
 
 If the leader, the disk or the CPU is too slow, new requests are refused, so that they do not fill
-the memory. Submissions are refused first, then reads, then completions and heartbeats. Each class
-has its own limit, so submissions can never block reads, and reads can never block completions.
-Raft's own messages are not counted and never refused.
+the memory. Submissions are refused first, then reads, then completions and heartbeats. Each of
+these traffic classes has a higher limit than the one before, so submissions can never block reads,
+and reads can never block completions. Raft's own messages are not counted and never refused.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Traffic(StrEnum):
     __hash__ = str.__hash__  # Faster in lookups than `Enum.__hash__`, which is a Python function.
 
 
-# For each traffic class, the backlog size at which requests are refused, in quarters of the limit.
+# Requests of each traffic class are refused once the backlog is this many quarters full.
 _QUARTERS: Mapping[Traffic, int] = MappingProxyType(
     {Traffic.SUBMISSION: 2, Traffic.READ: 3, Traffic.UPKEEP: 4}
 )

@@ -1,7 +1,8 @@
-"""The event stream: readers get all events after a position, first stored ones, then live ones.
+"""Streams events from a given position: first the stored events, then new ones as they occur.
 
-Each node keeps the newest events that it applied, shared by all its readers. The state also keeps
-some events, the same ones on every node. A reader that needs older events gets an error.
+Each node keeps its newest events in a buffer that all its readers share. The replicated state also
+stores some events, and these are the same on every node. A reader that needs older events gets an
+error.
 """
 
 from __future__ import annotations
@@ -35,11 +36,14 @@ class Subscriber(Protocol):
         """Handle the next events."""
 
     def missed(self) -> None:
-        """Called after a snapshot has replaced entries whose events are no longer known."""
+        """Called when this node has installed a snapshot and thereby skipped some events."""
 
 
 class Happened(NamedTuple):
-    """Events of a range of log entries, in order. A group can contain events of several entries."""
+    """Events of a range of log entries, in order.
+
+    Each item of `groups` holds the events of one or more entries.
+    """
 
     complete_from: int  # No event at or after this log index is missing.
     groups: Sequence[Iterable[Event]]
@@ -55,13 +59,15 @@ class Watch:
         after: Position,
         on_close: Callable[[Watch], object],
     ) -> None:
-        self.start = after  # This node may not have reached this position yet.
+        # The reader starts after this position, which may be ahead of what this node has applied.
+        self.start = after
         self._machine = machine
         self._history = history
         self._on_close = on_close
         self._reached = after  # Events up to this position were yielded or are in `_events`.
         self._events: deque[Event] = deque()  # Events ready to be yielded.
-        # The number of the next group to load. This first value is replaced below.
+        # The number of the next group of events to load from `history`. The initial value is a
+        # placeholder, which is replaced below.
         self._next = history.first - 1
         self._arrived = asyncio.Event()
         self._is_closed = False
@@ -72,7 +78,7 @@ class Watch:
             self._next = found
 
     def wake(self) -> None:
-        """Make the reader check for events: there are new ones, or the state was replaced."""
+        """Wake the reader after new events have arrived or a snapshot has replaced the state."""
         self._arrived.set()
 
     def close(self) -> None:
@@ -117,7 +123,7 @@ class Watch:
         return True
 
     def _take_entry(self) -> bool:
-        """Load the events of the next group; False if there is none yet.
+        """Load the next group of events from the history. Return False if there is none yet.
 
         Raises:
             EventsLost: they are no longer kept.
@@ -143,7 +149,7 @@ class Watch:
         self._extend(page.events)
 
     def _extend(self, events: tuple[Event, ...]) -> None:
-        """Add *events*, except those that the reader has seen, on this node or another."""
+        """Queue *events*, except those that the reader already got from this or another node."""
         if not events or events[-1].position <= self._reached:
             return
         if events[0].position <= self._reached:
@@ -191,13 +197,13 @@ class Watches:
     def of_entries(self, first: int, last: int) -> Happened:
         """Return the events of the log entries *first* to *last* that are still stored.
 
-        The groups may contain events of other entries too.
+        The result may also contain events of entries outside this range.
         """
         start = Position(first, -1)
         found = self._history.find(start)
         if found is not None:
             return Happened(first, self._history.groups(found, last))
-        # After a restart, the state has events that this node's history lacks.
+        # Fall back on the state machine, which after a restart has events that `_history` lacks.
         oldest = max(self._machine.answer(Span()).oldest, start)
         page = self._machine.answer(EventsAfter(oldest))
         assert isinstance(page, Events)
@@ -217,7 +223,7 @@ class Watches:
                 watch.wake()
 
     def jumped(self) -> None:
-        """Continue from a snapshot's state, which may contain events that this node skipped."""
+        """After installing a snapshot, publish the skipped events if the new state has them all."""
         page = self._machine.answer(EventsAfter(self._history.newest))
         if isinstance(page, EventsGone):
             self._history.restart(self._machine.answer(Span()).newest)

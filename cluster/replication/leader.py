@@ -1,10 +1,12 @@
-"""What only the leader does: it accepts commands, appends them with the time, and runs timers.
+"""What only the leader does: it accepts commands, timestamps and appends them, and runs timers.
 
-Nodes send their commands to the leader in parcels (`proposals.py`). A leader accepts a parcel only
-in the term for which the parcel was sent, at most once, and only when the leader is ready to serve.
-If too many commands are not applied yet, the leader refuses new commands, submissions first
-(`admission.py`). Only the leader sets the two times of an entry: cluster time continues from the
-log and stands still while there is no leader; wall time comes from `clock.py`.
+Nodes send their commands to the leader in numbered batches (`Parcel` in `proposals.py`). A leader
+accepts each batch at most once, and only in the term for which the batch was sent. It accepts none
+until it is ready to serve. If too many commands are not applied yet, the leader refuses new
+commands, submissions first (`admission.py`).
+
+The leader gives each entry two timestamps. *Cluster time* continues from the last value in the log,
+so it does not advance while there is no leader. *Wall time* comes from `clock.py`.
 """
 
 from __future__ import annotations
@@ -27,14 +29,14 @@ from quorate.cluster.state_machine.machine import Deadline, StateMachine
 
 logger = logging.getLogger(__name__)
 
-NOBODY = ""  # The origin of commands that the leader itself proposes.
+NOBODY = ""  # The `origin` of commands that the leader generates itself, such as `Tick`.
 HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartbeats.
-COMMITTED_REMEMBERED_MAX = 10_000  # How many commit times are kept, in about 1 MB.
+COMMITTED_REMEMBERED_MAX = 10_000  # How many commit latencies are kept. They take about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
 
 
 class Handed(NamedTuple):
-    """A parcel from another node."""
+    """A batch of commands that another node has forwarded to the leader."""
 
     peer: str
     term: int
@@ -66,18 +68,18 @@ class Leading:
         self._memory_bytes_max = memory_bytes_max
         self._dispatch = dispatch  # Makes `append_entries` run in this turn of the event loop.
         self._loop = asyncio.get_running_loop()
-        # Accepted parcels that are not appended yet: origin, number and commands.
+        # Batches that are accepted but not appended yet, each as (origin, number, commands).
         self._intake: list[tuple[str, int, list[bytes]]] = []
         # Appended entries that are not applied yet: index, number of commands, size in bytes, and
         # the time of the append.
         self._appended: deque[tuple[int, int, int, float]] = deque()
         # The newest entries that this leader committed, and how many seconds each took.
         self._committed: deque[tuple[int, float]] = deque(maxlen=COMMITTED_REMEMBERED_MAX)
-        self._held: list[Handed] = []  # Parcels that arrived before this leader was ready.
-        # For each sending process, the number of the last parcel accepted in `_taken_term`.
+        self._held: list[Handed] = []  # Batches that are deferred until this leader is ready.
+        # For each sending process, the number of the last batch accepted in `_taken_term`.
         self._taken: dict[str, int] = {}
         self._taken_term = 0
-        # Before it restarted, this node may have accepted parcels in any term up to this one.
+        # Before it restarted, this node may have accepted batches in any term up to this one.
         self._started_term = driver.engine.term
         self._begun_term = 0
         self._clock_base_ms = 0
@@ -89,9 +91,10 @@ class Leading:
         self._is_own_open = False
 
     def begin(self) -> None:
-        """Start serving: continue cluster time, and extend every worker's session.
+        """Start serving as the leader: resume cluster time, and extend every worker's session.
 
-        After a failed leadership transfer the term continues, and accepted commands stay valid.
+        This is also called after a failed leadership transfer. The term is then unchanged, so the
+        commands that were already accepted are kept.
         """
         if self._begun_term == self._engine.term:
             self._retake_held()
@@ -117,13 +120,13 @@ class Leading:
         logger.info("%s leads term %d", self._engine.node_id, self._engine.term)
 
     def leader_changed(self) -> None:
-        """After losing leadership, refuse held parcels and drop commands not yet appended."""
+        """After losing leadership, refuse deferred batches and drop commands not yet appended."""
         if not self._engine.is_leader:
             self._forget()
         self._retake_held()
 
     def peer_disconnected(self, peer: str) -> None:
-        """Drop the held parcels of *peer*, which sends them again when it reconnects."""
+        """Drop the deferred batches from *peer*. The peer resends them when it reconnects."""
         self._held = [handed for handed in self._held if handed.peer != peer]
 
     def stop(self) -> None:
@@ -132,19 +135,19 @@ class Leading:
             self._timer.cancel()
 
     def add(self, origin: str, number: int, commands: list[bytes]) -> None:
-        """Accept a parcel. The caller has checked the backlog."""
+        """Accept a batch of commands. The caller has checked the backlog."""
         self.backlog.add(len(commands), sum(map(len, commands)))
         self._intake.append((origin, number, commands))
 
     def take(self, handed: Handed) -> None:
-        """Accept, defer or refuse a parcel (a batch of commands) from another node.
+        """Accept, defer or refuse a batch of commands from another node.
 
-        If this node may have accepted the parcel before, it sends no reply: the sender learns from
-        the log whether the parcel was committed.
+        If this node may already have accepted the same batch, it sends no refusal. The sender then
+        learns from the log whether the batch was committed.
 
         Raises:
-            WireError: the parcel contains something that is not a command. Every node that applied
-                it would stop.
+            WireError: the batch contains an invalid command. Such a command must not reach the log,
+                because every node that applied it would stop.
         """
         try:
             commands = codec.unpack_commands(handed.commands)
@@ -194,14 +197,14 @@ class Leading:
                 self._committed.append((index, self._loop.time() - appended_at))
 
     def commit_seconds(self, index: int) -> float | None:
-        """How long a majority took to store an entry; None if it is old or from another leader."""
+        """How long an entry took to commit; None for an old entry or one from another leader."""
         at = bisect_left(self._committed, (index,))
         if at == len(self._committed) or self._committed[at][0] != index:
             return None
         return self._committed[at][1]
 
     def plan_tick(self) -> None:
-        """Set the timer to the state machine's next deadline, by cluster time or wall time."""
+        """Set the timer to the state machine's next deadline, in either cluster or wall time."""
         if self._is_own_open or self._planned_index == self._machine.applied_index:
             return
         self._planned_index = self._machine.applied_index
@@ -224,7 +227,7 @@ class Leading:
         self._planned, self._planned_index = None, -1
 
     def decide(self, command: Command[Any]) -> bool:
-        """Propose a command of the leader itself, unless an earlier one is still in progress.
+        """Propose a command that the leader generated, unless its previous one is not applied yet.
 
         Returns whether it was proposed.
         """
@@ -237,7 +240,7 @@ class Leading:
 
     @property
     def is_own_open(self) -> bool:
-        """Whether a command of the leader itself is in progress."""
+        """Whether a command that the leader generated is still waiting to be applied."""
         return self._is_own_open
 
     def own_applied(self) -> None:
@@ -271,9 +274,9 @@ class Leading:
         return handed.term == self._taken_term and handed.number <= newest
 
     def _is_certainly_not_taken(self, handed: Handed) -> bool:
-        """Whether this node has certainly not accepted the parcel.
+        """Whether this node can be sure that it never accepted this batch.
 
-        This node remembers accepted parcels only for the last term in which it was the leader, and
+        This node remembers accepted batches only for the last term in which it was the leader, and
         forgets them when it restarts.
         """
         if handed.term == self._taken_term:

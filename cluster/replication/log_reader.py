@@ -27,10 +27,10 @@ EVENTS_MAX = 1_000  # The maximum number of events shown for one entry.
 
 
 class EntryView(NamedTuple):
-    """A log entry. The times are None in entries that are not for the state machine.
+    """A log entry. Both times are None for a no-op or a configuration entry.
 
     If an entry has too many commands for a page, `{"op": "more", "count": n}` stands for the rest.
-    *events* is None if they were not requested or are no longer kept.
+    *events* is None if the events were not requested or are no longer kept.
     """
 
     index: int  # type: ignore[assignment]  # The log index; hides tuple.index.
@@ -79,7 +79,7 @@ class RawPage:
             yield view
 
     def _events(self) -> Mapping[int, Sequence[Event]]:
-        """The events of each entry. Entries with events that are no longer kept are left out."""
+        """The events of each entry. An entry is left out if any of its events may be missing."""
         events: dict[int, list[Event]] = {}
         if self.happened is not None:
             complete = range(self.happened.complete_from, self.last + 1)
@@ -104,8 +104,8 @@ def cut_out(
     With *before_index*, only entries before this index are returned.
 
     Raises:
-        EntriesGone: the log no longer has the entry *from_index*. If *from_index* is None, the
-            missing entry is the last one before *before_index*.
+        EntriesGone: the log no longer has the entry *from_index*. Without *from_index*, this is
+            raised if the log no longer has the entry just before *before_index*.
     """
     limit = min(limit, ENTRIES_MAX)
     first, last = _span(log, applied_index)
@@ -125,7 +125,7 @@ def _span(log: Log, applied_index: int) -> tuple[int, int]:
     """The first and the last entry that can be shown; last < first if there is none."""
     if not len(log):
         return 1, 0
-    # A placeholder has no content to show.
+    # Skip the first entry if it is only a placeholder, because it has no content to show.
     first = log.first_index + (log[0][0] == PLACEHOLDER)
     return first, max(first - 1, min(log.last_index, applied_index))
 
@@ -172,7 +172,7 @@ def _weight(command: dict[str, Any]) -> int:
 
 
 def _of_the_cluster(content: bytes) -> dict[str, Any]:
-    """Describe an entry that is not for the state machine: new members, or a leader's no-op."""
+    """Describe one of Raft's own entries: a configuration or a leader's no-op."""
     if content[:1] != CONFIGURATION:
         return {"op": "no_op"}
     members = membership.unpack(content).members

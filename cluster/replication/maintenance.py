@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.machine import StateMachine
 
 logger = logging.getLogger(__name__)
 
-# If a node sends nothing for this time, its workers are suspended. Nodes ping twice a second.
+# If the leader hears nothing from a node for this long, it suspends the workers that are connected
+# to that node. Nodes ping twice a second.
 SILENCE_SECONDS = 1.0
 _LOOK_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.

@@ -1,8 +1,8 @@
 """Membership changes and leadership transfer, one change at a time.
 
-Any node accepts a request; the leader executes it. A new member catches up before it votes, so that
-it never blocks a majority (Ongaro's dissertation, §4.2.1). A leader that is to be removed transfers
-leadership first (§4.2.2).
+Any node accepts a request; the leader executes it. A new member catches up before it gets a vote,
+so that it cannot delay commits (Ongaro's dissertation, §4.2.1). A leader that is to be removed
+transfers leadership first (§4.2.2).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from quorate.cluster.transport.mesh import split_address
 CATCH_UP_SECONDS = 60.0
 HAND_OVER_SECONDS = 2.0
 
-# The names under which the leader reports exceptions to other nodes.
+# The error codes that the leader sends to other nodes, and the exception for each code.
 _KINDS: Mapping[str, type[QuorateError]] = {
     "unknown_outcome": OutcomeUnknown,
     "unknown_member": MemberUnknown,
@@ -51,14 +51,15 @@ class MembershipChanges:
         # The new node that is catching up. None if there is none, or if its removal was requested.
         self._adding: str | None = None
         self._requests = 0
-        # Unanswered requests to the leader by number, each with the leader's id.
+        # Requests that the leader has not answered yet: request number -> (leader's id, future).
         self._asked: dict[int, tuple[str, asyncio.Future[None]]] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
 
     async def ask(self, what: str, *arguments: str | None, timeout_seconds: float) -> None:
         """Ask the leader for a change.
 
-        *what* is "add" (id, address), "remove" (id), "lead" (id or None) or "upgrade".
+        *what* is one of the following, with its *arguments* in parentheses: "add" (id, address),
+        "remove" (id), "lead" (id or None) or "upgrade".
 
         Raises:
             ChangeRefused: the change was rejected. The message says why.
@@ -100,7 +101,7 @@ class MembershipChanges:
             raise ChangeRefused(f"{to or 'the chosen member'} did not take over in time") from None
 
     def give_way(self, to: Sequence[str]) -> None:
-        """As the leader, start a transfer to the first of these members that can lead."""
+        """As the leader, start a leadership transfer to the first member in *to* that can lead."""
         self._run(self._transfer_to_first(to))
 
     def moved(self) -> None:
@@ -126,7 +127,7 @@ class MembershipChanges:
                 raise WireError(f"invalid membership request: {content!r:.80}")
 
     def peer_disconnected(self, peer: str) -> None:
-        """Fail the requests to *peer*: no answer will come."""
+        """Fail the pending requests to *peer*, because their answers can no longer arrive."""
         for leader, future in self._asked.values():
             if leader == peer and not future.done():
                 lost = f"the connection to the leader {peer} broke before it answered"
@@ -159,7 +160,7 @@ class MembershipChanges:
         await self._until_sure()
         for member in engine.configuration.members:
             if (member.id, member.raft) == (node_id, address):
-                return  # An earlier copy of this request has added the node.
+                return  # The node is already a member, so this request is a retry.
             if node_id == member.id:
                 raise ChangeRefused(f"{node_id} is already a member, at {member.raft}")
             if address == member.raft:
@@ -241,7 +242,7 @@ class MembershipChanges:
             self._is_busy = False
 
     async def _until_sure(self) -> None:
-        """Wait until the current configuration is committed; before that it may be undone.
+        """Wait until the current configuration is committed and so can no longer be undone.
 
         Raises:
             ChangeRefused: this node is no longer the leader.
@@ -272,7 +273,8 @@ class MembershipChanges:
         if leader is None:
             raise NoQuorum("no leader can be reached")
         if what == "upgrade":
-            self._upgrade.check_program(leader)  # An older program does not know this request.
+            # A leader that runs an older version of Quorate would not understand this request.
+            self._upgrade.check_program(leader)
         self._requests += 1
         request = self._requests
         future: asyncio.Future[None] = self._loop.create_future()
@@ -308,7 +310,7 @@ class MembershipChanges:
 
 
 def _check_address(address: str) -> None:
-    """Check that *address* is valid, instead of waiting a minute for a node that cannot answer.
+    """Reject an invalid *address* at once, instead of after the one-minute catch-up timeout.
 
     Raises:
         ChangeRefused: the address is invalid.

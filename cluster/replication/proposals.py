@@ -1,20 +1,21 @@
 """Sends this node's commands to the leader, and tracks each one until its outcome is known.
 
-The leader may be this node. `leader.py` processes the commands there.
+The leader may be this node. On the leader, `leader.py` processes the commands.
 
-Commands are sent in *parcels*. A parcel contains the commands that a node proposes in one turn of
-its event loop, and has a number that is unique on that node. It becomes one group of one log entry,
-so it is committed as a whole. The entry names the node and the number, so the node learns the
-outcome from the log and needs no answer from the leader.
+Commands are sent in batches (`Parcel`). A batch contains the commands that a node proposes in one
+iteration of its event loop, and has a number that is unique on that node. The whole batch goes into
+a single log entry, so it is committed atomically. The entry records the node and the batch number,
+so the node learns the outcome from the log and needs no answer from the leader.
 
-After most failures, a parcel can safely be sent again, for two reasons. First, a leader accepts a
-parcel only in the term for which it was sent, and terms in the log never decrease. Once an entry of
-a later term is applied, a missing parcel of an earlier term will never be committed. Second, a
-leader remembers the newest parcel number that it accepted from each node in its term. So it ignores
-a second copy if only the connection was lost.
+After most failures, a batch can safely be sent again, for two reasons. First, a leader accepts a
+batch only in the term for which it was sent, and terms in the log never decrease. So once a node
+applies an entry of a later term, it knows that its pending batches from earlier terms will never be
+committed. Second, a leader remembers the newest batch number that it accepted from each node in its
+term. So if a node reconnects to the same leader and resends a batch, the leader ignores the
+duplicate.
 
-A parcel contains one class of traffic, so that the leader can refuse submissions and accept the
-rest. Submissions are sent last.
+A batch contains either only submissions or only other commands, so that an overloaded leader can
+refuse the submissions and accept the rest. Submissions are sent last.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class Proposal:
         self.deadline = deadline
 
     def fail(self, error: Exception) -> None:
-        """Raise *error* in the caller, if it still waits."""
+        """Fail the caller's future with *error*, unless the future is already done."""
         if not self.future.done():
             self.future.set_exception(error)
 
@@ -82,13 +83,14 @@ class Proposals:
         self._leading = leading
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
-        self._sent: dict[int, Parcel] = {}  # Parcels by number, in the order of sending.
+        self._sent: dict[int, Parcel] = {}  # Sent batches by number, oldest first.
         self._number = 0
         self._is_dispatching = False
-        self._pause: asyncio.TimerHandle | None = None  # The timer that ends a pause in sending.
+        # Set while sending is paused after a refusal. Sending resumes when this timer fires.
+        self._pause: asyncio.TimerHandle | None = None
         self._expiry: asyncio.TimerHandle | None = None  # The next check for timeouts.
         self._is_stopped = False
-        # The last connection that carried a parcel.
+        # The connection over which the last batch was sent.
         self._forwarded_over: PeerConnection | None = None
 
     def add(self, command: Command[Any], timeout_seconds: float) -> asyncio.Future[Committed[Any]]:
@@ -105,7 +107,7 @@ class Proposals:
         return proposal.future
 
     def check_backlog(self, traffic: Traffic) -> None:
-        """Check the backlog of this node and, if it leads, its backlog as the leader.
+        """Check this node's own backlog and, on the leader, the backlog of all nodes' commands.
 
         Raises:
             Overloaded: the limit for this class of traffic is reached.
@@ -114,7 +116,7 @@ class Proposals:
         self._leading.backlog.check(traffic)
 
     def stop(self) -> None:
-        """Fail all open proposals, and refuse new ones."""
+        """Fail all pending proposals, and refuse new ones."""
         self._is_stopped = True
         for timer in (self._expiry, self._pause):
             if timer is not None:
@@ -124,16 +126,16 @@ class Proposals:
     # Sending.
 
     def dispatch_soon(self) -> None:
-        """At the end of this turn of the event loop, send everything that was proposed in it."""
+        """Schedule one send for all the commands that are proposed in this event-loop iteration."""
         if not self._is_dispatching:
             self._is_dispatching = True
             self._loop.call_soon(self._dispatch)
 
     def leader_changed(self) -> None:
-        """Resend the parcels that may have been lost when the previous connection broke.
+        """Resend the batches that may have been lost when the previous connection broke.
 
-        They are never sent twice on one connection: both copies would arrive, and the leader might
-        refuse the first and accept the second.
+        A batch is never sent twice on the same connection, because both copies would arrive, and
+        the leader might refuse the first and accept the second.
         """
         connection = self._driver.leader_connection
         if connection is not None and connection is not self._forwarded_over:
@@ -159,7 +161,7 @@ class Proposals:
             self._driver.turn()
 
     def _take_parcels(self) -> list[Parcel]:
-        """Group all waiting proposals into parcels (batches) for the current leader."""
+        """Group all waiting proposals into batches for the current leader."""
         parcels = []
         for traffic, waiting in self._waiting.items():
             while waiting:
@@ -186,7 +188,7 @@ class Proposals:
     # Outcomes.
 
     def committed(self, number: int, replies: Sequence[Any], index: int, term: int) -> None:
-        """Deliver *replies* to the callers whose commands were committed in parcel *number*."""
+        """Deliver *replies* to the callers whose commands were committed in batch *number*."""
         parcel = self._sent.pop(number, None)
         if parcel is None:
             return
@@ -196,7 +198,7 @@ class Proposals:
                 proposal.future.set_result(Committed(replies[place], index, term))
 
     def message(self, peer: str, content: list[Any]) -> None:
-        """Process a message from another node: a parcel or a refusal.
+        """Process a message from another node: a batch of commands, or the refusal of a batch.
 
         Raises:
             WireError: it is invalid.
@@ -213,23 +215,27 @@ class Proposals:
                 if self._pause is None:
                     self._pause = self._loop.call_later(_REFUSED_SECONDS, self._resume)
             case _:
-                raise WireError(f"invalid parcel: {content!r:.80}")
+                raise WireError(f"invalid proposal message: {content!r:.80}")
 
     def refused(self, number: int) -> None:
-        """Requeue the commands of a parcel that the leader is known not to have appended."""
+        """Requeue the commands of batch *number*, which is known not to be in the log."""
         parcel = self._sent.pop(number, None)
         if parcel is not None:
             self._waiting[parcel.traffic][:0] = parcel.proposals
             self.dispatch_soon()
 
     def term_applied(self, term: int) -> None:
-        """Queue the parcels of earlier terms again: they are not in the log and never will be."""
+        """Requeue the pending batches of terms before *term*, which can no longer be committed."""
         overtaken = [parcel.number for parcel in self._sent.values() if parcel.term < term]
         for number in reversed(overtaken):
             self.refused(number)
 
     def skipped(self) -> None:
-        """Fail all sent parcels: a snapshot replaced the entries that may have contained them."""
+        """Fail all sent batches with `OutcomeUnknown` after a snapshot is installed.
+
+        The snapshot may cover the entries that contain them, so this node may never see the
+        replies.
+        """
         for parcel in self._sent.values():
             self._ended(parcel.proposals)
             for proposal in parcel.proposals:
@@ -243,7 +249,7 @@ class Proposals:
                 if proposal.deadline <= now:
                     proposal.fail(_unknown())
             if all(proposal.future.done() for proposal in parcel.proposals):
-                del self._sent[parcel.number]  # No caller waits for the parcel's outcome any more.
+                del self._sent[parcel.number]  # No caller waits for the batch's outcome any more.
                 self._ended(parcel.proposals)
         for waiting in self._waiting.values():
             overdue = [proposal for proposal in waiting if proposal.deadline <= now]
@@ -263,7 +269,7 @@ class Proposals:
         self._schedule_expiry()
 
     def _shed(self, number: int) -> None:
-        """Fail a parcel that the leader refused because it is overloaded."""
+        """Fail the commands of a batch that an overloaded leader refused."""
         parcel = self._sent.pop(number, None)
         if parcel is None:
             return
@@ -277,7 +283,7 @@ class Proposals:
 
 
 def _fitting(proposals: list[Proposal]) -> int:
-    """How many proposals from the start of the list fit into one parcel; at least one."""
+    """How many proposals from the start of the list fit into one batch; at least one."""
     size = 0
     for count, proposal in enumerate(proposals):
         size += len(proposal.packed)

@@ -2,8 +2,8 @@
 
 To confirm that it still leads, the leader notes its commit index and starts a round of heartbeats.
 Once a majority has answered, reads that started before the round may use that index. One round
-serves all waiting reads. A follower asks the leader once for all its reads. Reads can be repeated,
-so after any failure the index is requested again.
+serves all waiting reads. A follower sends the leader a single request for all its waiting reads.
+Reads are safe to retry, so after any failure the index is requested again.
 
 `AppliedWaiters` then waits until this node has applied the index.
 """
@@ -58,7 +58,7 @@ class AppliedWaiters:
                 self._give_up()
 
     def moved(self) -> None:
-        """Wake the callers whose index is applied."""
+        """Wake the callers that wait for an index that this node has now applied."""
         applied = self._applied_index()
         while self._waiting and self._waiting[0][0] <= applied:
             future = heapq.heappop(self._waiting)[2]
@@ -165,14 +165,15 @@ class ReadIndex:
         if self._round is not None:
             under_way.append(self._round.readers)
         for readers in under_way:
-            # A restarted process numbers its requests from 1 again, so an old answer could seem to
-            # belong to a new request.
+            # A restarted process numbers its requests from 1 again, so it could mistake the answer
+            # to an old request for the answer to a new one.
             readers[:] = [reader for reader in readers if not _is_of(peer, reader)]
 
     def advance(self) -> None:
         """Finish the heartbeat round if a majority has answered, then handle waiting reads.
 
-        For these reads, the leader starts a new round, and a follower asks the leader.
+        If reads are waiting, a leader starts a new round for them, and a follower asks the leader
+        for the read index.
         """
         engine = self._driver.engine
         self._end_round()

@@ -1,6 +1,7 @@
 """The newest events that this node applied. They are not part of the replicated state.
 
-To save memory, older events are stored by column, and a column of equal values keeps only one.
+To save memory, older events are stored by column, with one sequence for each field. If all values
+in a column are equal, the value is stored only once.
 """
 
 from __future__ import annotations
@@ -13,11 +14,14 @@ from typing import Any
 
 from quorate.cluster.state_machine.events import Event, Position
 
-# How many events a node keeps in memory. In a busy cluster, these are the events of several
-# seconds. So if a node fails, its readers have enough time to reconnect to another node.
+# How many events a node keeps in memory. Even in a busy cluster, this covers several seconds. So if
+# a node fails, its readers have enough time to reconnect to another node.
 KEPT_EVENTS_MAX = 100_000
-PLAIN_EVENTS = 1_000  # The newest events are not stored by column, because most readers want them.
-_COLUMN_EVENTS_MIN = 8  # For fewer events, columns would save too little.
+# This many of the newest events stay in plain form instead of columns, because they are read most
+# often.
+PLAIN_EVENTS = 1_000
+# Smaller groups of events are not stored by column, because that would save too little memory.
+_COLUMN_EVENTS_MIN = 8
 
 
 class _Columns:
@@ -52,7 +56,8 @@ class History:
 
     def __init__(self, newest: Position) -> None:
         self._entries: deque[_Group] = deque()
-        self._plain: deque[tuple[Event, ...]] = deque()  # The newest groups of `_entries`.
+        # The newest groups in `_entries`, which have not been converted to columns.
+        self._plain: deque[tuple[Event, ...]] = deque()
         self._plain_events = 0
         self._events = 0
         self._dropped = newest  # The position of the newest event that is no longer kept.
@@ -109,7 +114,10 @@ class History:
         self._dropped = newest
 
     def find(self, position: Position) -> int | None:
-        """The number of the first group with events after *position*; None if some are missing."""
+        """Return the number of the first group that has events after *position*.
+
+        Return None if some events after *position* are no longer kept.
+        """
         if position < self._dropped:
             return None
         return self.first + bisect_right(self._entries, position, key=_end_of)

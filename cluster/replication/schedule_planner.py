@@ -1,9 +1,11 @@
-"""On the leader, computes the next due times (*moments*) of schedules and puts them into the log.
+"""On the leader, computes the next due times of each schedule and writes them to the log.
 
-Moments are in the log some time before they are due. So after a change of leader, the next tasks
-need not wait until the new leader has computed moments. The new leader only compares the moments in
-the log with its own time zone data, which may be newer. After an outage there may be millions of
-missed moments. Therefore the planner works in short steps, and alternates between the schedules.
+Due times (`moments` in the code) are written to the log in advance. So after a change of leader,
+the next scheduled tasks start without waiting for the new leader to compute anything. The new
+leader only rechecks the stored due times against its own time zone data, which may be newer.
+
+After an outage there may be millions of missed due times. So that this work blocks neither the
+event loop nor other schedules, the planner works in short steps and alternates between schedules.
 """
 
 from __future__ import annotations
@@ -27,12 +29,15 @@ logger = logging.getLogger(__name__)
 # Due times are computed this far in advance, or further if needed to get `MOMENTS_MIN` of them.
 AHEAD_MS = 60_000
 MOMENTS_MAX = 60  # The maximum number of future due times that are planned for a schedule.
-_SCHEDULES_MAX = 200  # How many schedules are planned at the same time, and in one command.
+# How many schedules the planner works on at a time, and how many plans one command may contain.
+_SCHEDULES_MAX = 200
 _STEP_SECONDS = 0.005  # How long the planner works at a time, and how long it then pauses.
-# How many schedules an otherwise idle planner step rechecks against this host's time zone data.
+# When the planner has no other work, each step rechecks this many schedules against this host's
+# time zone data.
 _COMPARED_MAX = 10
 
-# A schedule's number, and the time up to which its due times have been processed.
+# Identifies the state of a schedule: its `number`, which changes with its timing, and the time up
+# to which its due times have been processed.
 _Version = tuple[int, int]
 _Work = Iterator[Plan | None]  # Yields None after computing each due time, then the finished plan.
 
@@ -48,7 +53,8 @@ class SchedulePlanner:
         self._next_step: asyncio.TimerHandle | None = None
         self._working: dict[_Version, _Work] = {}
         self._plans: dict[_Version, Plan] = {}  # Finished plans that are not proposed yet.
-        self._failed: set[_Version] = set()  # Schedules whose error was logged since `begin`.
+        # Schedules that this leader failed to plan. Each error is logged only once.
+        self._failed: set[_Version] = set()
         # The last schedule that was rechecked against this host's time zone data. None once all
         # schedules have been rechecked.
         self._compares_next: ScheduleKey | None = None
@@ -77,7 +83,8 @@ class SchedulePlanner:
 
     def _step(self) -> None:
         self._next_step = None
-        # Wait for the leader's pending command, because it may already contain plans.
+        # Start no new work while a command of the leader is pending, because that command may
+        # already contain the plans.
         if not self._leading.is_own_open:
             self._begin_work()
         until = self._loop.time() + _STEP_SECONDS
@@ -119,7 +126,7 @@ class SchedulePlanner:
             logger.error("this node cannot plan the schedule %s", error)  # noqa: TRY400
             self._failed.add(version)
             return
-        self._working[version] = work  # Put this schedule last, so that the others come first.
+        self._working[version] = work  # Move this schedule to the back of the queue.
 
 
 def _named(schedule: Unplanned, work: _Work) -> _Work:

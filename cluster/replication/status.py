@@ -167,8 +167,9 @@ class Usage(NamedTuple):
     """Current memory and disk use in bytes, and the range of log entries."""
 
     state_bytes: int
-    state_bytes_max: int | None  # None until a leader has set it.
-    unfinished_bytes: int  # Beyond `unfinished_bytes_max`, submissions are refused.
+    state_bytes_max: int | None  # The memory limit; None until a leader has set it.
+    # Memory used by unfinished tasks. Above `unfinished_bytes_max`, submissions are refused.
+    unfinished_bytes: int
     unfinished_bytes_max: int | None
     log_first: int
     log_last: int

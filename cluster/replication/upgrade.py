@@ -2,8 +2,9 @@
 
 A new cluster switches at once. After an upgrade of Quorate, the cluster keeps its old state machine
 version and file formats until an operator asks for the new ones, or until every member has
-supported them for an hour. Before that, any node can return to the previous version of Quorate.
-Every node runs this one-hour timer, so that a change of leader does not reset it.
+supported them for an hour. Until the cluster switches, any node can be downgraded to the previous
+version of Quorate. Every node runs this one-hour timer, so that a change of leader does not reset
+it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 _LOOK_SECONDS = 0.1
-FIRST_VERSION = 1  # The version of a new cluster, before the first leader raises it.
+FIRST_VERSION = 1  # The state machine version of a new cluster, before the first leader raises it.
 
 
 def check_version(machine: StateMachine, *, newest: int = NEWEST_VERSION) -> None:
@@ -92,8 +93,8 @@ class Upgrade:
         known = self._known.get(node_id, self._newest)
         if known < self._newest:
             raise ChangeRefused(
-                f"{node_id} runs an older version of Quorate, which supports rules up to version "
-                f"{known}, not {self._newest}; upgrade it first"
+                f"{node_id} runs an older version of Quorate, which supports state machine "
+                f"versions up to {known}, not {self._newest}; upgrade it first"
             )
 
     def decision(self) -> RaiseVersion | None:

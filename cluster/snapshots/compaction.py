@@ -34,11 +34,11 @@ from quorate.cluster.state_machine.machine import StateMachine
 
 logger = logging.getLogger(__name__)
 
-# Large snapshots are taken less often. Before the next snapshot, the log must grow by this share of
-# the size of the last snapshot.
+# Large snapshots are taken less often. Before the next snapshot, the log must grow by at least this
+# fraction of the last snapshot's size.
 LOG_GROWTH = 0.5
-# The entry limit also scales with the last snapshot. It is at least the snapshot's size divided by
-# this number.
+# The number of entries between two snapshots also scales with the snapshot size. The log must grow
+# by at least one entry for this many bytes of the last snapshot.
 BYTES_AN_ENTRY = 1_000
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
 # has grown by this multiple of the snapshot threshold.
@@ -46,7 +46,7 @@ OVERDUE_GROWTH = 2
 
 
 class Snapshots:
-    """This node's snapshots, including those in transfer."""
+    """Manages this node's snapshots: takes, sends, receives and deletes them."""
 
     def __init__(
         self,
@@ -78,7 +78,8 @@ class Snapshots:
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
-        self._kept: Counter[str] = Counter()  # How many callers of `kept` read each file.
+        # For each file, how many callers of `kept` are still reading it.
+        self._kept: Counter[str] = Counter()
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
         self._sender = SnapshotSender(
             driver=driver, storage=storage, thread=self._thread, take=self.take, run=self._run
@@ -102,7 +103,7 @@ class Snapshots:
     # Taking snapshots.
 
     def consider(self) -> None:
-        """Start a snapshot if the log has grown enough and it is this node's turn."""
+        """Start a snapshot if the log has grown enough and no other node is writing one."""
         growth = self._growth()
         if self._is_taking():
             self._turns.report(WRITING)
@@ -120,7 +121,7 @@ class Snapshots:
             self._turns.report(IDLE)
 
     def take(self) -> asyncio.Task[None]:
-        """Take a snapshot now, or finish the one in progress, at full speed."""
+        """Start a snapshot unless one is in progress, and let it run without CPU throttling."""
         if not self._is_taking():
             self._start()
         assert self._taking is not None
@@ -243,7 +244,7 @@ class Snapshots:
         self._receiver.peer_disconnected(peer)
 
     def leader_changed(self) -> None:
-        """Cancel a transfer from the former leader, and reset whose turn it is to snapshot."""
+        """Cancel a transfer from the former leader, and reset the order of taking snapshots."""
         self._turns.leader_changed()
         self._receiver.leader_changed()
 
@@ -264,7 +265,7 @@ class Snapshots:
                 raise WireError(f"invalid message about a snapshot: {content!r:.80}")
 
     async def _install(self, machine: StateMachine, place: Place) -> None:
-        """Continue from a complete snapshot, unless this node has applied more meanwhile."""
+        """Install a received snapshot, unless this node has meanwhile applied all its entries."""
         if place.log_index <= self._engine.applied_index:
             self._engine.confirm_snapshot(self._engine.applied_index)
         else:
@@ -297,6 +298,6 @@ class Snapshots:
 
 
 async def _free_gradually(remains: Iterator[None]) -> None:
-    """Free the replaced state gradually, a little in each turn of the event loop."""
+    """Free the replaced state gradually, a little in each event-loop iteration."""
     for _ in remains:
         await asyncio.sleep(0)

@@ -1,7 +1,7 @@
-"""Backups: reads a snapshot as a backup, and writes a backup to a file.
+"""Streams a snapshot file as a backup, and saves such a stream to a file.
 
-Each part is checked when it is read and again when it is written. A file is renamed to its final
-name only when it is complete and durable.
+The checksums are verified both when the snapshot is read and when the backup is written. A file is
+renamed to its final name only when it is complete and durable.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ class SnapshotCopy:
         """Yield the file's bytes in order.
 
         Raises:
-            StorageDamaged: the file is damaged. The parts so far must not be used.
+            StorageDamaged: the file is damaged. The bytes that were already yielded must be
+                discarded.
         """
         loop, reader, offset = asyncio.get_running_loop(), FrameReader(), 0
         while part := await loop.run_in_executor(self._thread, self._read, reader, offset):
@@ -69,7 +70,8 @@ async def save(parts: AsyncIterator[bytes], path: Path) -> int:
             size += len(part)
         await loop.run_in_executor(thread, file.commit)
     finally:
-        # This uses the same thread, because a cancelled call may still be writing there.
+        # Clean up on the writing thread, so that this waits for any write that is still running
+        # after a cancellation.
         await loop.run_in_executor(thread, file.discard)
         thread.shutdown(wait=False)
     return size

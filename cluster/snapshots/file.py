@@ -1,9 +1,9 @@
 """The snapshot file format: the state after a certain log entry, in frames with checksums.
 
-A file consists of a magic number and frames. Each frame has a length, a CRC and a content. The
-first one contains the position, and an end frame closes the file. Files are created atomically. A
-damaged snapshot stops the node: if it started with an empty state instead, it would answer as if
-nothing had ever been written.
+A file consists of a magic number and frames. Each frame has a length, a CRC and its content. The
+first frame contains the snapshot's last log index, its term and the members. A special end frame
+marks the end of the file. Files are created atomically. A damaged snapshot stops the node. If the
+node started with an empty state instead, it would answer as if nothing had ever been written.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from quorate.cluster.raft.storage import Storage
 SNAPSHOT_FILE_VERSION = 1
 MAGIC = b"QSN1"
 _FRAME = struct.Struct("<II")  # The length of the content in bytes, and its CRC.
-END = _FRAME.pack(0, 0x514E4453)  # Not all zeros, because unwritten parts of a file are zeros.
+# The end frame. It is not all zeros, so that an unwritten part of a file cannot be mistaken for it.
+END = _FRAME.pack(0, 0x514E4453)
 READ_BYTES = 1024 * 1024
 _CONTENT_BYTES_MAX = 64 * 1024 * 1024  # The maximum size of a message between nodes.
 _SUFFIX = ".snapshot"
@@ -52,7 +53,7 @@ def names(storage: Storage) -> list[str]:
 
 
 def contents(place: Place, sections: Iterable[bytes]) -> Iterator[bytes]:
-    """The contents of a snapshot's frames: its position, then the state."""
+    """Yield the content of each frame of a snapshot: first *place*, then the state's sections."""
     yield msgpack.packb(
         [SNAPSHOT_FILE_VERSION, place.log_index, place.term, place.configuration.pack()]
     )
@@ -68,7 +69,7 @@ def frames(contents: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def read_place(storage: Storage, name: str) -> Place:
-    """Read the position of the snapshot *name*.
+    """Read the last log index, the term and the members of the snapshot *name*.
 
     Raises:
         StorageDamaged: the file is damaged.
@@ -164,7 +165,7 @@ class FrameReader:
             raise self._damaged("the file ends early")
 
     def _skip_magic(self) -> bool:
-        """Check and skip the magic number; False if it is incomplete."""
+        """Check and skip the magic number. Return False if not all of its bytes have arrived."""
         if self._rest[: len(MAGIC)] != MAGIC[: len(self._rest)]:
             raise self._damaged("not a snapshot file")
         if len(self._rest) < len(MAGIC):

@@ -1,7 +1,7 @@
 """Runs work in a forked child process, which sees a copy of the memory while the parent continues.
 
 The child closes all inherited descriptors first, so that no port and no lock stays open after the
-parent was killed. On Linux it is killed when the parent dies.
+parent was killed. On Linux, the child is killed when the parent dies.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from collections.abc import Callable
 from quorate.cluster.errors import StorageError
 
 PACED_SHARE = 0.25  # The fraction of one CPU core that a throttled child process may use.
-UNPACED_SECONDS = 0.25  # A child may use this much processor time before it pauses.
+UNPACED_SECONDS = 0.25  # A child may use this much CPU time before throttling begins.
 _NICENESS = 10
 _FIRST_OWN_DESCRIPTOR = 3  # 0, 1 and 2 are standard input, output and error.
-_DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more.
+_DESCRIPTORS_MAX = 1 << 20  # By default, neither Linux nor macOS allows more descriptors.
 _POLL_SECONDS = 0.02
 _OS_ERROR = 100  # The child's exit status after an OSError is this number plus its `errno`.
 _PR_SET_PDEATHSIG = 1  # prctl(2)
@@ -33,9 +33,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 class Pace:
     """Throttles a child process until the parent needs the result.
 
-    A low priority is not enough. Priorities do not apply between processes of different sessions or
-    containers. The child also competes for caches and the disk, and copies each page of memory that
-    it reads, because Python updates reference counts.
+    Giving the child a low scheduling priority is not enough, because priorities do not apply
+    between processes in different sessions or containers. The child also competes for CPU caches
+    and the disk. And every memory page that it reads is copied, because Python writes reference
+    counts to the page.
     """
 
     def __init__(self) -> None:
@@ -67,7 +68,8 @@ async def run(work: Callable[[], None], *, what: str) -> None:
     """
     parent = os.getpid()
     with warnings.catch_warnings():
-        # Python warns about forks with threads. The child uses no lock that a thread may hold.
+        # Python warns about forks with threads. This fork is safe, because the child uses no lock
+        # that another thread may hold.
         warnings.simplefilter("ignore", DeprecationWarning)
         try:
             child = os.fork()
@@ -106,7 +108,7 @@ def _kill(child: int) -> None:
 
 
 def _descriptors_max() -> int:
-    """Return the limit on descriptors. On macOS it may be a number too large for a C int."""
+    """Return the limit on open descriptors, capped on macOS, where it may overflow a C int."""
     limit = os.sysconf("SC_OPEN_MAX")
     return limit if sys.platform == "linux" or 0 < limit < _DESCRIPTORS_MAX else _DESCRIPTORS_MAX
 
@@ -116,7 +118,8 @@ def _run_in_child(work: Callable[[], None], parent: int) -> None:
     try:
         if sys.platform == "linux":
             _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() == parent:  # Otherwise the parent died before `prctl` could take effect.
+        # If the parent died before `prctl` took effect, exit without doing the work.
+        if os.getppid() == parent:
             os.closerange(_FIRST_OWN_DESCRIPTOR, _descriptors_max())
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, signal.SIG_DFL)

@@ -28,7 +28,7 @@ PAUSE_SECONDS = 5.0  # How long to wait after a transfer failed, for example bec
 
 
 class SnapshotReceiver:
-    """The snapshot transfer to this node, if there is one."""
+    """Receives snapshots from the leader, one at a time."""
 
     def __init__(
         self,
@@ -79,7 +79,8 @@ class SnapshotReceiver:
 
     def _begin(self, peer: str, number: int, term: int, log_index: int) -> None:
         if term != self._engine.term or peer != self._engine.leader:
-            self._stop(peer, number)  # Without this answer, the sender would start no new transfer.
+            # Reject the transfer explicitly, or the sender would wait and never start a new one.
+            self._stop(peer, number)
             return
         if log_index <= self._engine.applied_index:
             self._stop(peer, number)
@@ -111,8 +112,9 @@ class SnapshotReceiver:
             self._stop_later(transfer.peer, transfer.number)
             return
         finally:
-            # Discard the file on the storage thread, after the current write. If it were closed
-            # during a write, its descriptor could already belong to another file.
+            # Discard the file on the storage thread, after the current write. If the file were
+            # closed during a write, its descriptor could be reused, and the write could go to
+            # another file.
             self._loop.run_in_executor(self._thread, transfer.discard)
             if self._transfer is transfer:
                 self._transfer = None
@@ -138,7 +140,7 @@ class SnapshotReceiver:
             answer = ["got", transfer.number, transfer.written]
             self._driver.tell(transfer.peer, answer, channel=Channel.SNAPSHOT)
         if place is None:
-            raise WireError("the snapshot has no position")
+            raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
         reach("snapshot.before_received_committed")
         await self._write(draft.add, file.END)
@@ -155,7 +157,7 @@ class SnapshotReceiver:
         self._transfer = None
 
     def _stop_later(self, peer: str, number: int) -> None:
-        """Call `_stop` at `_paused_until`, which keeps *peer* from retrying any earlier."""
+        """Delay the "stop" message until `_paused_until`, so that *peer* does not retry earlier."""
         self._loop.call_at(self._paused_until, self._stop, peer, number)
 
     def _stop(self, peer: str, number: int) -> None:

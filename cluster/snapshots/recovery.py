@@ -1,6 +1,7 @@
 """Recovery at start: reads the identity, the state and the log from the data directory.
 
-It writes only the identity and the number of this start, and cuts off a torn end of the log.
+Recovery changes little on the disk. It writes the node's identity, records this startup, and
+rewrites the last log segment without any partly written frame at its end.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import Place
 from quorate.cluster.state_machine.machine import StateMachine
 
-_SLICE_SECONDS = 0.005  # How long a snapshot may be loaded in one turn of the event loop.
+_SLICE_SECONDS = 0.005  # While a snapshot is loading, yield to the event loop this often.
 
 
 class Recovered(NamedTuple):
@@ -40,7 +41,7 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
     """Open the data directory and read everything in it.
 
     Raises:
-        StorageError: the directory is damaged, not writable or another node's.
+        StorageError: the directory is damaged, is not writable, or belongs to another node.
         ConfigurationError: the settings contradict each other.
     """
     if settings.node_id not in settings.members:

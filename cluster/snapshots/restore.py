@@ -24,8 +24,8 @@ from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
-# A directory with only these entries counts as empty. They can exist on a new disk, or in the
-# directory of a node that never ran.
+# A directory with only these entries counts as empty. These entries can exist on a new disk, or in
+# the directory of a node that never ran.
 _HARMLESS = frozenset({"lock", "lost+found"})
 
 
@@ -37,10 +37,10 @@ class Backup(NamedTuple):
 
 
 def read_backup(path: Path) -> Backup:
-    """Read and check the whole file. Blocks: a million tasks take about 10 seconds.
+    """Read and check the whole file. This blocks for about 10 seconds per million tasks.
 
     Raises:
-        StorageDamaged: the file is incomplete, damaged, or no backup.
+        StorageDamaged: the file is incomplete, damaged, or not a backup.
         UnsupportedVersion: a newer version of Quorate made it.
         StorageError: the file cannot be read.
     """
@@ -57,8 +57,9 @@ def read_backup(path: Path) -> Backup:
         raise StorageError(f"cannot read {path}: {error.strerror}") from error
     if machine.version > NEWEST_VERSION:
         raise UnsupportedVersion(
-            f"{path} comes from a newer version of Quorate, with version {machine.version} of the "
-            f"rules; this program supports versions up to {NEWEST_VERSION}. Upgrade Quorate first"
+            f"{path} comes from a newer version of Quorate, with state machine version "
+            f"{machine.version}; this program supports versions up to {NEWEST_VERSION}. "
+            "Upgrade Quorate first"
         )
     return Backup(machine, place)
 
@@ -74,8 +75,8 @@ def _contents(path: Path) -> Iterator[bytes]:
 def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> None:
     """Write *backup* to the new data directory *data*, for a cluster with the id *cluster_id*.
 
-    *wall_ms* is the current time. The new cluster's first log position and lease token are derived
-    from it.
+    *wall_ms* is the current time. The new cluster's first log index and lease token are derived
+    from it, so that they are higher than any that the old cluster has used.
 
     Raises:
         StorageError: the directory is not empty, or it cannot be written.
@@ -111,7 +112,11 @@ def _names(data: Path) -> list[str]:
 
 
 def _write(storage: Storage, machine: StateMachine, place: Place) -> None:
-    """Write all files. The identity file comes last, because no node starts without it."""
+    """Write all files.
+
+    The identity file is written last. A node refuses a directory that has data but lacks this file,
+    so no node can start from a partly restored directory.
+    """
     draft = storage.open_draft()
     try:
         for part in file.frames(file.contents(place, codec.dump_state_machine(machine))):

@@ -1,7 +1,7 @@
 """Sends snapshots to followers that need entries which the log no longer has.
 
-Each follower gets its own transfer. Only a few frames are sent without an answer, to keep the load
-on the leader low. A file must not be deleted while it is sent.
+Each follower gets its own transfer. Only a few frames may be unacknowledged at a time, to keep the
+load on the leader low. A file must not be deleted while it is sent.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.cluster.raft.storage import Storage
 from quorate.cluster.snapshots import file
 from quorate.cluster.transport.wire import Channel
 
-FLIGHT_FRAMES = 4  # How many frames may be sent without an answer.
+FLIGHT_FRAMES = 4  # How many frames may be unacknowledged at a time.
 
 
 class SnapshotSender:

@@ -13,7 +13,9 @@ from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.transport.wire import Channel
 
-TURNS_FROM = 3  # The first state machine version with these messages. Older nodes reject them.
+# Nodes that support at least this state machine version understand this module's messages. Older
+# nodes reject them.
+TURNS_FROM = 3
 
 # The stages that a node goes through to take a snapshot.
 IDLE = "idle"
@@ -22,7 +24,7 @@ WRITING = "writing"
 
 
 class SnapshotTurns:
-    """Asks the leader for permission to write a snapshot. On the leader, also grants it."""
+    """Asks the leader for permission to write a snapshot. On the leader, grants permission."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -61,7 +63,7 @@ class SnapshotTurns:
             case ["turn"]:
                 self.has_turn = self.reported == WAITING
             case _:
-                raise WireError(f"invalid message about turns for snapshots: {content!r:.80}")
+                raise WireError(f"invalid message about snapshot scheduling: {content!r:.80}")
         self._driver.wake()
 
     def _tell_leader(self, stage: str) -> None:

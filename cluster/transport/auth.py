@@ -1,8 +1,9 @@
 """Authentication between nodes: a shared secret, or a TLS certificate with the node's id.
 
 The secret is never sent. Each side proves that it knows the secret by sending an HMAC over both
-greetings and its own role. Each greeting has a fresh nonce, so a proof can be neither replayed nor
-reflected (RFC 2104; challenge and response as in SCRAM, RFC 5802).
+greetings (the first frame from each side) and its own role (dialler or acceptor). Each greeting has
+a fresh nonce, so a proof can be neither replayed nor reflected (RFC 2104; challenge and response as
+in SCRAM, RFC 5802).
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from quorate.cluster.errors import WireError
 class TlsFiles(NamedTuple):
     """PEM files.
 
-    The authority must have signed the certificates of all nodes, and each certificate must name its
-    node.
+    The certificate authority must have signed the certificates of all nodes, and each certificate
+    must contain the id of its node.
     """
 
     certificate: str
@@ -38,7 +39,7 @@ class Security:
 
     @classmethod
     def of(cls, *, secret: bytes | None, tls: TlsFiles | None) -> Self:
-        """Create the contexts for a node's options.
+        """Create the settings from a secret and TLS files, loading the TLS contexts if needed.
 
         Raises:
             OSError, ssl.SSLError: a file cannot be read.
@@ -61,7 +62,7 @@ class Security:
         return hmac.digest(self.secret, content, "sha256")
 
     def check(self, proof: bytes, side: bytes, dialler: bytes, acceptor: bytes) -> None:
-        """Check the proof of the other *side*.
+        """Check the HMAC *proof* from the peer, whose role is *side*.
 
         Raises:
             WireError: the peer does not know the secret.

@@ -49,7 +49,7 @@ class Receiver(Protocol):
 
 
 class Owner(Protocol):
-    """Decides which connections to keep, and is notified of their changes."""
+    """Decides which connections to keep, and is notified when they open and close."""
 
     security: Security
     receiver: Receiver
@@ -70,7 +70,7 @@ class Owner(Protocol):
     def is_needed(self, connection: PeerConnection) -> bool:
         """Whether to use *connection*, whose peer is authenticated.
 
-        If not, this call has closed the connection, or told the peer to close it.
+        Before it returns False, this method closes the connection or tells the peer to close it.
 
         Raises:
             WireError: there is a connection to this peer already.
@@ -89,9 +89,9 @@ class Owner(Protocol):
 class PeerConnection(asyncio.Protocol):
     """One connection. `peer` is set once both sides are authenticated.
 
-    First the dialler sends its greeting, then the acceptor its greeting and its proof, then the
-    dialler its proof. Each side uses the connection as soon as it has checked the proof of the
-    other side.
+    The node that dialled sends its greeting first. The node that accepted replies with its own
+    greeting and its proof (an HMAC that shows that it knows the secret). Then the dialling node
+    sends its proof. Each side uses the connection as soon as it has checked the other side's proof.
     """
 
     def __init__(self, owner: Owner, *, expects: str | None) -> None:
@@ -99,7 +99,8 @@ class PeerConnection(asyncio.Protocol):
         self.greeting: Greeting | None = None
         self.opened_at = self.heard_at = 0.0
         self.clock = PeerClock()
-        # Whether this node has sent the peer a refusal. The peer must then close the connection.
+        # Whether this node has refused the connection. If so, it ignores further frames, and the
+        # peer must close the connection.
         self._is_refused = False
         self._asker, self._asked_at = "", -math.inf  # See `ask`.
         self._owner = owner
@@ -130,7 +131,7 @@ class PeerConnection(asyncio.Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Whether data that is written now may still arrive."""
+        """Whether the connection is open, so that data written now can reach the peer."""
         return self._transport is not None and not self._transport.is_closing()
 
     @property
@@ -154,7 +155,7 @@ class PeerConnection(asyncio.Protocol):
         await asyncio.shield(self._closed)
 
     def ask(self, *, asker: str, wall_ms: int) -> None:
-        """Ask the peer to show that it is alive, because a second process, *asker*, uses its id."""
+        """Probe whether the peer is alive, because another process (*asker*) claims its node id."""
         self._asker, self._asked_at = asker, self._loop.time()
         self.ping(wall_ms=wall_ms, is_question=True)
 
@@ -168,7 +169,7 @@ class PeerConnection(asyncio.Protocol):
         return self.clock.answered_ms >= round(self._asked_at * 1000)
 
     def drop_if_unanswered(self) -> None:
-        """Close the connection at once, unless the peer has answered."""
+        """Close the connection at once, unless the peer has answered the last `ask`."""
         if not self.has_answered:
             self.abort()
 

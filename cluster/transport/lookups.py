@@ -1,8 +1,8 @@
 """Looks up the host names of other nodes, with at most one look-up at a time for each name.
 
 A look-up cannot be stopped, and the look-up of an unknown name can take many seconds. An event loop
-has only a few threads for look-ups. If each attempt to connect started another one, a missing node
-would soon block the look-ups of all other nodes.
+has only a few threads for look-ups. If each connection attempt started a new look-up, one
+unresolvable name would soon occupy all these threads and block the look-ups of other names.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Connections to the other nodes. Of each pair, usually the node with the lower id dials.
+"""Connections to the other nodes. Between two nodes, the one with the lower id usually dials.
 
 A node that was down does not know members that were added meanwhile, so it cannot dial them, even
 if its id is lower. Therefore the node with the higher id dials too, after PATIENCE_SECONDS without
 a connection. A node accepts an unknown peer of the same cluster, because the peer may be the
 leader.
 
-A connection that is silent for SILENCE_SECONDS is closed and dialled again. TCP's retransmission
-could otherwise wait long after a partition has ended (RFC 6298: the timeout doubles each time).
+A connection that is silent for SILENCE_SECONDS is closed and dialled again. Otherwise it could stay
+stalled long after a partition has ended, because TCP doubles its retransmission timeout after each
+attempt (RFC 6298).
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ DIAL_TIMEOUT_SECONDS = 1.0
 REDIAL_SECONDS = 0.1
 # How long the node with the higher id waits for the node with the lower id to dial.
 PATIENCE_SECONDS = 1.0
-GREETING_SECONDS = 5.0  # The limit for a new peer's greeting, not including the TLS handshake.
+# How long a new peer has to identify itself. The TLS handshake does not count towards this time.
+GREETING_SECONDS = 5.0
 # If a second process connects with a peer's id, the first process must answer a liveness probe
 # within this time.
 ANSWER_SECONDS = 0.5
@@ -137,10 +139,10 @@ class Mesh:
             raise WireError(f"{peer!r} is not a member of this cluster")
 
     def is_needed(self, connection: PeerConnection) -> bool:
-        """Keep only one of two connections to the same process.
+        """Whether to use *connection*, given that there may already be one to the same peer.
 
-        Keep the connection that was opened by the node with the lower id. A second process with the
-        same id is rejected while the first one is alive.
+        Of two connections to the same process, keep the one that the node with the lower id opened.
+        A second process with the same id is rejected while the first one is alive.
 
         Raises:
             WireError: the node with the higher id dialled, and there is a connection already.
@@ -160,12 +162,12 @@ class Mesh:
         return True
 
     def _resolve_conflict(self, older: PeerConnection, connection: PeerConnection) -> None:
-        """Reject *connection*, whose process uses the same id as the process of *older*.
+        """Reject *connection*, which comes from a second process with the same node id as *older*.
 
-        This node pings the older process. Without an answer, it assumes that the peer has restarted
-        or moved: it closes *older*, and accepts the new process when it dials again. If the older
-        process answers, the new process is told to stop, because it may be running on a copy of the
-        data directory.
+        This node pings the older process. If there is no answer, the peer has probably restarted or
+        moved, so this node closes *older* and accepts the new process on its next connection. If
+        the older process answers, the new process is told to stop, because it may be running on a
+        copy of the data directory.
         """
         assert older.greeting is not None
         assert connection.greeting is not None
@@ -183,7 +185,7 @@ class Mesh:
             f"process with this id, with its gateway at {connection.greeting.http}, is refused. If "
             "the second process runs on a copy of the data directory, stop it, or give it its own "
             "id and an empty data directory. If it is meant to replace the first process, stop the "
-            "first one before you start it"
+            "first process before you start the second"
         )
         logger.error("%s", reason)
         connection.write(pack_frame(Channel.DISKS, ["refused", reason]))
@@ -232,8 +234,8 @@ class Mesh:
     async def _keep_dialling(self, peer: str) -> None:
         is_lower = self._greeting.node_id < peer
         pause = REDIAL_SECONDS if is_lower else PATIENCE_SECONDS
-        # Make the first attempt early, because the peers may be dialling an old address of this
-        # node.
+        # Even the node with the higher id dials soon after startup, because its address may have
+        # changed and the peer may still be dialling the old one.
         await asyncio.sleep(0 if is_lower else pause / 2)
         while True:
             while peer in self.connections:

@@ -32,7 +32,8 @@ class Channel(IntEnum):
     PROOF = 5  # Proves that the sender knows the cluster's secret.
     SNAPSHOT = 4  # A part of a snapshot transfer.
     PING = 3  # A heartbeat with the sender's wall clock.
-    DISKS = 6  # Records of the members' disks, sent only to nodes that support them.
+    # Reports about the members' disks. They are sent only to nodes whose version understands them.
+    DISKS = 6
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.
@@ -46,14 +47,14 @@ class Greeting(NamedTuple):
     node_id: str
     incarnation: str
     http: str
-    # Unique for each connection; begins with a token that is new at each start of the process.
+    # A value that is unique for each connection. It begins with a random id of the sending process.
     nonce: str
     # The newest state machine version that the sender supports: see `state_machine/versions.py`.
     machine_version: int
 
     @property
     def process(self) -> str:
-        """The token of the sending process; empty if an older program sent none."""
+        """The random id of the sending process; empty if an older version of Quorate sent none."""
         name, colon, _ = self.nonce.partition(":")
         return name if colon else ""
 

@@ -120,5 +120,5 @@ async def test_followers_do_not_ask_a_leader_of_an_older_version(cluster: MakeCl
 async def test_an_unknown_stage_is_rejected(cluster: MakeCluster) -> None:
     node = (await cluster(1)).leader()
 
-    with pytest.raises(WireError, match="invalid message about turns"):
+    with pytest.raises(WireError, match="invalid message about snapshot scheduling"):
         node.peer_message("node2", Channel.SNAPSHOT, ["stage", "resting"])
