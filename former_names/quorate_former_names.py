@@ -4,7 +4,8 @@ Wheels install the files of this folder beside the package `quorate`. `quorate_f
 makes Python import this module at every startup. To keep startup fast, this module imports only
 `sys` and leaves the work to `quorate/former_names.py`.
 
-PYTEST_DONT_REWRITE: without this word pytest warns that it cannot rewrite the module's assertions.
+The marker PYTEST_DONT_REWRITE in this docstring keeps pytest from warning that it cannot rewrite
+this module's assertions.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class FormerPackages:
-    """Python asks this finder last, so that it never hides another package."""
+    """An import finder for the old names. It comes last, so it never hides another package."""
 
     @staticmethod
     def find_spec(

@@ -1,11 +1,12 @@
-"""The import names of Quorate 0.1.0, such as `gateway` and `node`, for programs that use them.
+"""Keeps the import names of Quorate 0.1.0, such as `gateway` and `node`, working.
 
-They are aliases of the modules in `quorate`. A program's own folders with these names take
+The old names are aliases of the modules in `quorate`. A program's own folders with these names take
 precedence, with or without an `__init__.py`. Quorate itself does not import the old names.
 
 A wheel does not contain packages with the old names, because they could collide with other
 packages. Instead, the files in the folder `former_names` make Python call `package_spec` when a
-program imports an old name. A clone does contain packages with these names.
+program imports an old name. In a clone of the repository, packages with the old names do exist, as
+top-level folders.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pathlib import Path
 from types import ModuleType
 
 PACKAGES = frozenset({"cluster", "gateway", "node", "chaos"})
-# Maps the old name of each moved module that programs may import to its current name.
+# Old name -> current name, for modules that have moved and that programs may import.
 MOVED = {
     "chaos.history": "chaos.lab.history",
     "chaos.lab": "chaos.lab.lab",
@@ -46,7 +47,7 @@ _MARK = "_IS_FORMER_NAME"  # This attribute marks a package that was imported by
 
 
 def package_spec(name: str) -> ModuleSpec | None:
-    """Return what Python needs to import the package *name* of `quorate` under its old name."""
+    """Return the import spec that loads the package `quorate.<name>` under the old name *name*."""
     folder = Path(__file__).parent / name
     return importlib.util.spec_from_file_location(
         name, folder / "__init__.py", submodule_search_locations=[str(folder)]
@@ -92,7 +93,10 @@ class _FormerModules(MetaPathFinder, Loader):
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Restore the original spec, which this import replaced. The module has already run."""
+        """Restore the module's `__spec__`, which importing it under the old name has overwritten.
+
+        The module is not executed here, because `create_module` has already imported it.
+        """
         assert module.__spec__ is not None
         module.__spec__ = self._specs.pop(module.__spec__.name)
 

@@ -1,7 +1,8 @@
 """Runs the background tasks of Django projects on a Quorate cluster.
 
-Django defines the interface `django.tasks`. This package is a backend for it, and a Django app with
-the command that runs the worker. The rest of Quorate does not import it.
+Django defines the interface `django.tasks`. This package is a backend for that interface. It is
+also a Django app, which adds the command that runs the worker. The rest of Quorate does not import
+this package.
 """
 
 from quorate.django.backend import QuorateBackend

@@ -68,7 +68,9 @@ class QuorateBackend(BaseTaskBackend):
     def enqueue(
         self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
     ) -> TaskResult[Any]:
-        """Submit the task now, even in a transaction. Returns when a majority has stored it.
+        """Submit the task at once, without waiting for an open database transaction to commit.
+
+        Returns when a majority of the nodes has stored the task.
 
         Raises:
             TypeError, ValueError: the arguments do not match the function, or are not JSON.
@@ -88,15 +90,15 @@ class QuorateBackend(BaseTaskBackend):
         """Read a task.
 
         Raises:
-            TaskResultDoesNotExist: the task is unknown or was removed, or its type is not a task of
-                this project.
+            TaskResultDoesNotExist: the task is unknown or was removed, or this project defines no
+                task function for its type.
         """
         return self.read(result_id)
 
     def read(self, result_id: str, task: Task[..., Any] | None = None) -> TaskResult[Any]:
         """Read a task, as `get_result` does.
 
-        If *task* is None, the type of the stored task determines the function.
+        If *task* is None, it is imported from the stored task's type, which is an import path.
         """
         try:
             stored = self.client.task(result_id)
@@ -138,7 +140,8 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
     Raises:
         TypeError: the function does not accept them.
     """
-    # A decorator may add arguments to those of the function that it wraps.
+    # Use the outermost signature, because a decorator may take other arguments than the function
+    # that it wraps.
     signature = inspect.signature(task.func, follow_wrapped=False)
     context = (None,) if task.takes_context else ()
     try:
@@ -153,7 +156,7 @@ def _client(urls: tuple[str, ...], patience_seconds: float) -> BlockingClient:
 
 
 def _task_of(stored: Mapping[str, Any]) -> Task[..., Any]:
-    """Return the project's task whose import path is the type of *stored*."""
+    """Import the Django task for *stored*, whose `type` field is the task's import path."""
     path = stored["type"]
     try:
         found = import_string(path)

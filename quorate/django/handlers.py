@@ -75,7 +75,9 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
 
 
 def _check_version(task: Task[..., Any], args: list[Any], kwargs: dict[str, Any]) -> None:
-    """Check that the function takes these arguments. A newer version may have submitted the task.
+    """Check that the task's function accepts these arguments.
+
+    It may not, if a newer version of the application submitted the task.
 
     Raises:
         NotStarted: the function does not take them. Another worker may have the right version.
@@ -99,7 +101,8 @@ def _run(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any
 
 
 async def _run_async(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any:
-    async with ThreadSensitiveContext():  # Database calls get their own thread, as in a request.
+    # Give this task's database calls their own thread, as Django does for an async request.
+    async with ThreadSensitiveContext():
         try:
             result = await sync_to_async(_begin)(task, backend, context)
             try:
@@ -113,7 +116,7 @@ async def _run_async(task: Task[..., Any], backend: QuorateBackend, context: Con
 
 
 def _begin(task: Task[..., Any], backend: QuorateBackend, context: Context) -> TaskResult[Any]:
-    """Read the data for a `TaskResult`: times, workers, and the errors of earlier attempts."""
+    """Fetch the task's `TaskResult` from the cluster, and send the signal `task_started`."""
     try:
         result = backend.read(context.task_id, task)
     except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.

@@ -1,7 +1,7 @@
 """Django's interface for background tasks.
 
 It is part of Django since version 6.0. For older versions, the package `django-tasks` has the same
-interface, with a few other names.
+interface, except that a few names differ.
 """
 
 from __future__ import annotations

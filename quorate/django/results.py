@@ -22,7 +22,7 @@ _FINISHED: Mapping[str, Any] = {
 }
 # Tasks with any other status are READY.
 _STATUSES: Mapping[str, Any] = {**_FINISHED, "processing": TaskResultStatus.RUNNING}
-# The errors that Django gets for tasks that ended without an exception.
+# The exception class to report to Django for a task that was cancelled or has expired.
 _ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired"}
 
 
@@ -39,7 +39,7 @@ def count_runs(stored: Stored) -> int:
 
 
 def only_run(stored: Stored) -> Runs | None:
-    """Build `Runs` from the stored task alone, which works for at most one attempt.
+    """Build `Runs` without reading the task's events. This works for at most one attempt.
 
     Return None if the task's events are needed. The caller must then use `runs_from`.
     """
@@ -77,7 +77,7 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
 
 def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[Any]:
     """Return the result of *task*."""
-    # Programs without Django may have submitted the task with any data.
+    # The data may not be a dict if a program other than Django submitted the task.
     data = stored["data"] if isinstance(stored["data"], dict) else {}
     result: TaskResult[Any] = TaskResult(
         task=task,

@@ -30,7 +30,7 @@ PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Dj
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no parameters.
-    """A Django task. An option that is None gets the default of the backend or cluster."""
+    """A Django task. An option that is None gets the backend's or the cluster's default."""
 
     max_attempts: int | None = None
     backoff: Backoff | None = field(default=None, hash=False)
@@ -41,7 +41,7 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     meta: Mapping[str, str] | None = field(default=None, hash=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
-        """Return a copy with other options. Quorate's additional options are accepted too."""
+        """Return a copy with the given options changed, which may be Django's or Quorate's."""
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
         changes = {"run_after": run_after, **options}
@@ -64,7 +64,7 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
 
 
 def mistakes_in(options: Mapping[str, Any]) -> list[str]:
-    """Return a message for each invalid option. The options must have Quorate's names."""
+    """Return a message for each invalid option. *options* uses Quorate's option names."""
     try:
         OPTIONS_OF_TYPE.read(requested(options)).end()
     except Invalid as error:
@@ -88,7 +88,7 @@ def submission_of(
 
 
 def as_quorate_priority(priority: int) -> int:
-    """Convert one of Django's 201 priorities to one of Quorate's ten, in the same order.
+    """Convert one of Django's 201 priorities to one of Quorate's ten, preserving their order.
 
     Neighbouring priorities may become equal, but a positive priority always comes before the
     default of 0, and a negative one after it.

@@ -18,7 +18,8 @@ from quorate.node.commands.worker import serve, settings_of, worker
 from quorate.node.logs import configure_logging
 from quorate.node.worker.process_exit import end_process
 
-# The options of `quorate worker` that apply to Django's tasks. The URL is in the settings.
+# The options of `quorate worker` that apply to Django's tasks. The cluster's URL is not among them,
+# because it comes from Django's settings.
 NAMES = (
     *("slots", "lease_ahead", "queues", "tags", "name", "code_version"),
     *("drain_seconds", "restart_when_blocked", "log_level"),
