@@ -1,4 +1,4 @@
-"""Downloads a backup from any node into a file, which gets its name only when it is complete."""
+"""Downloads a backup from any node. The file gets its final name only when it is complete."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ from quorate.gateway.client.urls import without_password
 
 PATH = "/cluster/backup"
 CONNECT_SECONDS = 3.0
-# Time limit for the response headers and for each part. A node first writes the whole state to its
-# own disk, which takes about 10 seconds for a million tasks.
+# Time limit for the response headers and for each chunk of the body. A node first writes the whole
+# state to its own disk, which takes about 10 seconds for a million tasks.
 SILENCE_SECONDS = 300.0
-# Pause after all nodes have been asked. Each attempt may make a node write its whole state.
+# Pause after all nodes have been asked. Retries are expensive, because each one may make a node
+# write its whole state to disk.
 PAUSE_SECONDS = 1.0
 _PART_BYTES = 1024 * 1024
 _OVERLOADED = 429
@@ -83,7 +84,7 @@ async def _download(
 
 
 def _problem(content: bytes) -> dict[str, object]:
-    """Decode an error response. Returns {} if another server sent it, such as a proxy."""
+    """Decode an error response. Returns {} if it is not a JSON object, such as a proxy's page."""
     try:
         problem = json.loads(content)
     except ValueError:

@@ -145,7 +145,9 @@ class BlockingClient:
         )
         self._portal = Portal("quorate-client")
         self._finalizer = weakref.finalize(self, _close, self._original, self._portal)
-        self._finalizer.atexit = False  # If true, it would run before the program's own exit hooks.
+        # With `atexit` on, the finalizer would close the client before the program's own exit hooks
+        # run.
+        self._finalizer.atexit = False
         _clients.add(self)
 
     def __enter__(self) -> Self:
@@ -162,7 +164,7 @@ class BlockingClient:
     def close(self) -> None:
         """Close the connections and stop the thread.
 
-        Later calls raise RuntimeError. So do the unfinished calls of other threads.
+        Later calls raise RuntimeError, and so do calls that are still in progress on other threads.
         """
         self._finalizer.detach()
         _close(self._original, self._portal)

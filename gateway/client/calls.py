@@ -18,7 +18,7 @@ from quorate.gateway.wire.ids import new_id
 
 _NOTHING: Mapping[str, object] = {}
 PAGE_LIMIT = 1_000  # The largest page that a node returns.
-SEARCH_SECONDS = 70.0  # A node that has to search all tasks gives up after a minute.
+SEARCH_SECONDS = 70.0  # Longer than the minute after which a node gives up a search of all tasks.
 
 
 class Calls:
@@ -39,8 +39,8 @@ class Calls:
     ) -> Object:
         """Call any operation of the gateway by its name, as `Caller.call` does.
 
-        Reads are linearizable. With *after_index*, a read may instead return the node's local
-        state, which includes at least all log entries up to that index.
+        Reads are linearizable. With *after_index*, a read is instead served from the node's local
+        state, once the node has applied the log up to that index.
         """
         extras: Mapping[str, object] = _NOTHING
         if after_index is not None:
@@ -105,7 +105,7 @@ class FailureFilters(TypedDict, total=False):
     finished_before: Moment
     meta: Mapping[str, str]  # Entries that the task's metadata must contain.
     text: str  # Text that the data, the result or the error must contain.
-    error: str  # The task's error. Quoted text and words with digits may differ.
+    error: str  # An error to match. Quoted text and words with digits are ignored.
 
 
 class TaskFilters(FailureFilters, total=False):
@@ -186,9 +186,9 @@ class Pages(Calls):
         return await self.call("retry", {"id": task_id})
 
     async def retry_tasks(self, **filters: Unpack[ActionFilters]) -> str:
-        """Start queueing all matching failed tasks again. Returns the operation's id.
+        """Start an operation that retries all matching failed tasks. Returns the operation's id.
 
-        With *status* "cancelled" or "expired", those tasks are queued instead.
+        To retry cancelled or expired tasks instead, set *status* to "cancelled" or "expired".
         """
         return await self._act_on_tasks("retry_tasks", filters)
 
@@ -262,8 +262,9 @@ class Pages(Calls):
     async def backup(self, path: str | Path) -> int:
         """Save a consistent copy of all the cluster's data as *path*, and return its size in bytes.
 
-        The copy contains everything that was acknowledged before the call. The file gets its name
-        only when it is complete and checked; an older file with this name is then replaced.
+        The copy contains everything that was acknowledged before the call. The file is renamed to
+        *path* only after it is complete and has been checked. An existing file at *path* is
+        replaced at that point.
 
         Raises:
             StorageError: the file cannot be written.
@@ -297,7 +298,7 @@ class Queues(Calls):
         return [queue async for queue in self._all("queues", "queues", {})]
 
     async def queue(self, name: str) -> Object:
-        """Return one queue. If no task has ever used the name, it is an empty queue."""
+        """Return one queue. An unused queue name returns an empty queue, not an error."""
         return await self.call("queue", {"name": name})
 
     async def pause_queue(self, name: str) -> None:
@@ -317,7 +318,7 @@ class Queues(Calls):
     async def dead_letters_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[DeadFilters]
     ) -> Object:
-        """Return a page of dead letters, oldest first. `total` is the number on all pages."""
+        """Return a page of dead letters, oldest first. `total` counts those on all pages."""
         return await self.call("dead_letters", page_body(limit, cursor, filters))
 
     async def dead_letters(self, **filters: Unpack[DeadFilters]) -> AsyncGenerator[Object, None]:
@@ -334,7 +335,7 @@ class Queues(Calls):
         await self.call("delete_dead_letter", {"id": task_id})
 
     async def retry_dead_letters(self, **filters: Unpack[DeadFilters]) -> str:
-        """Start queueing all matching dead letters again. Returns the operation's id."""
+        """Start an operation that retries all matching dead letters. Returns the operation's id."""
         return str((await self.call("retry_dead_letters", filters))["operation"])
 
     async def operation(self, operation_id: str) -> Object:

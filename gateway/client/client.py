@@ -49,10 +49,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         called for each submission and returns the caller's W3C trace context, which is passed on to
         the handler's `Context`. Programs that use OpenTelemetry do not need *traceparent*.
 
-        *token* is needed if the nodes require tokens. The files are for `https://` URLs. *ca_file*
-        contains the authorities to trust instead of the system's. *client_cert* and *client_key*
-        are the client's own certificate and its key. If an argument is omitted, its value comes
-        from `QUORATE_TOKEN`, `QUORATE_CA_FILE`, `QUORATE_CLIENT_CERT` or `QUORATE_CLIENT_KEY`.
+        *token* is needed if the nodes require tokens. The three file arguments apply to `https://`
+        URLs. *ca_file* contains the CA certificates to trust instead of the system's. *client_cert*
+        and *client_key* are the client's own certificate and its key. If one of these four
+        arguments is omitted, its value comes from `QUORATE_TOKEN`, `QUORATE_CA_FILE`,
+        `QUORATE_CLIENT_CERT` or `QUORATE_CLIENT_KEY`.
         """
         credentials = Credentials.given(token, ca_file, client_cert, client_key)
         super().__init__(Caller(urls, patience_seconds=patience_seconds, credentials=credentials))
@@ -86,9 +87,9 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
     async def submit(
         self, task: Submittable[..., Any] | str, /, *args: Any, **kwargs: Any
     ) -> Handle[Any]:
-        """Submit a task: a handler with its arguments, or a type with its data and options.
+        """Submit a task: pass a handler and its arguments, or a type name, data and options.
 
-        Returns once a majority of the nodes has stored it.
+        Returns once a majority of the nodes has stored the task.
 
         Raises:
             InvalidRequest: some fields are invalid; `errors` has a message for each of them.

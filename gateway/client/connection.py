@@ -1,6 +1,7 @@
 """A client's connection to one node: a WebSocket that carries many concurrent calls.
 
-It never retries. Its owner chooses the node and decides which calls may be retried.
+A connection never retries a call. The code that uses it chooses the node and decides which calls
+may be retried.
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ PONG_SECONDS = 15.0
 # Timeouts of large calls assume that the uplink has at least this speed.
 BYTES_PER_SECOND_MIN = 64 << 10
 CLOSE_SECONDS = 2.0
-# asyncio allocates 256 KiB for each read by default, which takes three more system calls.
+# Smaller than asyncio's default of 256 KiB, because allocating a buffer of that size takes three
+# extra system calls for each read.
 READ_BYTES_MAX = 64 << 10
 
 
@@ -75,11 +77,14 @@ class Answer(NamedTuple):
 
 
 class ClientSocket(aiohttp.ClientWebSocketResponse):
-    """A WebSocket that calls `on_data` for each part of a message. Open it with `heartbeat` set."""
+    """A WebSocket that calls `on_data` whenever data arrives, even part of a message.
+
+    Open it with aiohttp's `heartbeat` option set.
+    """
 
     on_data: Callable[[], None] | None = None
 
-    def _on_data_received(self) -> None:  # aiohttp postpones its own ping here.
+    def _on_data_received(self) -> None:  # aiohttp calls this to reset its ping timer.
         super()._on_data_received()
         if self.on_data is not None:
             self.on_data()
@@ -88,7 +93,8 @@ class ClientSocket(aiohttp.ClientWebSocketResponse):
 class Transfers:
     """Measures the time that a connection spends on transferring large messages.
 
-    On a slow link a large message takes minutes. Timeouts must tell such a transfer from silence.
+    On a slow link a large message takes minutes. Timeouts must not mistake such a transfer for an
+    unresponsive node.
     """
 
     def __init__(self) -> None:
@@ -122,7 +128,8 @@ class Connection:
         self.url = url
         self.closed = asyncio.Event()  # Set once no more calls can be made.
         self.close_reason = ""
-        # Nodes of the first version do not support `Prefer: wait`, and refuse some fields of calls.
+        # Old nodes that speak only the first protocol version do not support `Prefer: wait`, and
+        # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
         self._session = session
         self._socket = socket
@@ -287,7 +294,7 @@ class Connection:
         while True:
             message = await socket.receive()
             if message.type is aiohttp.WSMsgType.PONG and message.data == ARRIVING:
-                continue  # A large message is still on its way: do not end its transfer.
+                continue  # A large message is still in transit, so keep measuring its transfer.
             self.transfers.end()
             if message.type is aiohttp.WSMsgType.PONG:
                 continue
@@ -312,7 +319,7 @@ class Connection:
                 self._on_pushed(received)
 
     def _set_timer(self, deadline: float) -> None:
-        """Run `_expire` at *deadline*, which may be infinite, instead of at the planned time."""
+        """Reschedule `_expire` for *deadline*. If *deadline* is infinite, only cancel the timer."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = deadline

@@ -1,7 +1,7 @@
 """How a client proves who it is, and which certificates it trusts.
 
-A program can pass these values to its client. All other values come from environment variables, so
-that tokens need not be in code or on command lines.
+A program can pass these values to its client. Values that it does not pass are read from
+environment variables, so that tokens need not be in code or on command lines.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Credentials:
     """A token, and files for TLS (PEM)."""
 
     token: str | None = field(default=None, repr=False)
-    ca_file: str | None = None  # The authorities to trust instead of the system's.
+    ca_file: str | None = None  # The CA certificates to trust instead of the system's.
     client_cert: str | None = None
     client_key: str | None = None  # None: the key is in the certificate's file.
 
@@ -41,7 +41,7 @@ class Credentials:
         client_cert: str | Path | None = None,
         client_key: str | Path | None = None,
     ) -> Self:
-        """The given values; environment variables replace missing ones.
+        """Create credentials from the arguments. Omitted ones are read from the environment.
 
         Raises:
             ConfigurationError: the token has invalid characters, or a file is unusable.
@@ -59,14 +59,17 @@ class Credentials:
         return credentials
 
     def headers(self, url: str) -> dict[str, str]:
-        """The headers for requests to *url*. A name and password in the URL take precedence."""
+        """Return the header that sends the token to *url*.
+
+        If the URL contains a user name or password, those are used instead, and no token is sent.
+        """
         if self.token is None or "@" in urlsplit(url).netloc:
             return {}
         return {"Authorization": f"Bearer {self.token}"}
 
     @property
     def tls(self) -> ssl.SSLContext | Literal[True]:
-        """The TLS settings for aiohttp; True stands for the system's authorities.
+        """The TLS settings for aiohttp; True means that the system's CA certificates are used.
 
         Files that have changed are read again.
 

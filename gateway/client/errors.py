@@ -142,7 +142,8 @@ class TaskFailed(NoResult):
 
     def __init__(self, task: Mapping[str, Any]) -> None:
         super().__init__(task)
-        exceptions = task.get("exceptions") or [{}]  # Old nodes and workers send none.
+        # Old nodes and workers do not report exceptions.
+        exceptions = task.get("exceptions") or [{}]
         # The last attempt may have no exception, for example because its worker was lost.
         last = (
             exceptions[-1] if exceptions[-1].get("lease_token") == task.get("lease_token") else {}

@@ -82,8 +82,8 @@ class EventSource:
         """Yield every event in order.
 
         Raises:
-            EventsGone: events that were not read yet are no longer kept. Later events are still
-                available after the position `oldest`.
+            EventsGone: events that were not read yet are no longer kept. To read the remaining
+                events, resume after the exception's `oldest` position.
             RequestRefused: the filters or the position are invalid.
             NoQuorum: every node was tried, and none sent events for `patience_seconds`.
         """
@@ -96,7 +96,7 @@ class EventSource:
             failures = 0  # Consecutive attempts in which the node sent nothing.
             for tries in itertools.count(1):
                 url = self._nodes.first
-                self._nodes.avoid(url)  # The next attempt uses another node in any case.
+                self._nodes.avoid(url)  # However this attempt ends, the next one uses another node.
                 reason = "the stream ended"
                 failures += 1
                 try:
@@ -111,7 +111,9 @@ class EventSource:
                 except (aiohttp.ClientError, TimeoutError) as error:
                     reason = why_not(error, seconds=ANSWER_SECONDS)
                 if failures == 0:
-                    # The time for retries starts now, because the node may have been silent before.
+                    # The node did send something, so restart the retry period. Count from now,
+                    # because the node may have been silent for a long time before this attempt
+                    # ended.
                     until = loop.time() + self._patience_seconds
                 elif failures >= len(self._nodes) and loop.time() >= until:
                     node = without_password(url)
@@ -131,7 +133,8 @@ class EventSource:
             if answer.status >= 500 or answer.status == 429:
                 answer.raise_for_status()
             if answer.status >= 400:
-                # Callers know this header as the parameter `after`.
+                # In the error message, replace the header's name with `after`, the name of the
+                # argument that the caller passed.
                 content = (await answer.read()).replace(LAST_SEEN.encode(), b"after")
                 raise refusal(answer.status, _problem(content))
             blocks = Blocks()
@@ -147,7 +150,7 @@ class EventSource:
 
 
 def _problem(content: bytes) -> Object:
-    """Decode an error response. Returns {} if another server sent it, such as a proxy."""
+    """Decode an error response. Returns {} if it is not a JSON object, such as a proxy's page."""
     try:
         problem = json.loads(content)
     except ValueError:

@@ -2,8 +2,8 @@
 
 When a response is lost, the call is repeated on the next node only if a second execution does no
 harm (`schema.retry_safety`). This is true of most calls. The client chooses the id of a new object
-before the first attempt, so the object is created only once. Other changes name an object or a
-lease, and a second execution changes nothing more.
+before the first attempt, so the object is created only once. Other writes refer to a specific
+object or lease, so executing them again has no further effect.
 """
 
 from __future__ import annotations
@@ -36,19 +36,24 @@ Object = dict[str, Any]
 PATIENCE_SECONDS = 30.0  # Longer than an election, a restart and a slow disk together.
 ATTEMPT_SECONDS_MIN = 1.0  # A busy node needs this long to report whether it executed a call.
 LATE_SECONDS = 1.0  # How much later than requested a node may answer.
-ANSWER_SECONDS = 10.0  # A node gives up after 5 s and then reports whether it executed the call.
-# Maximum number of concurrent long polls. A node accepts 1,000 calls on one connection.
+# How long to wait for an answer. This is longer than the 5 s after which a node gives up on a call
+# and reports whether it was executed.
+ANSWER_SECONDS = 10.0
+# Maximum number of concurrent long polls. Together with `CALLING_MAX`, it stays below the 1,000
+# calls that a node accepts on one connection.
 WAITING_MAX = 500
 CALLING_MAX = 400  # Maximum number of other concurrent calls. Further calls wait in the client.
 CROWDED_WAIT_SECONDS = 1.0
-# Maximum duration of a long poll, and maximum time that a call waits until other calls end.
+# Maximum duration of a long poll. If too many long polls are in progress, a new one may wait this
+# much longer than other calls before it is sent.
 WAIT_SECONDS_MAX = 60.0
 # The pauses after each round through all URLs. The last value applies to all later rounds.
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 _FULL = 429
 _OVERLOADED = "overloaded"
-_QUEUE_FULL = "queue_full"  # Not retried: the program decides what to do with its task.
-# With one of these codes, the cluster would refuse other calls too.
+# This error is not retried, because the calling program must decide what to do with its task.
+_QUEUE_FULL = "queue_full"
+# Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full"})
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
@@ -62,7 +67,7 @@ class _Call(Struct):
     extras: Mapping[str, object]
     answer_seconds: float
     until: float  # The loop time at which retries end.
-    is_limited: bool  # Whether an attempt must end when the time for retries is over.
+    is_limited: bool  # Whether an attempt in progress must also end at `until`.
     failures: int = 0
     may_have_happened: bool = False
 
@@ -75,25 +80,25 @@ class _Places:
         self._waiters: deque[asyncio.Future[None]] = deque()
 
     def take(self) -> bool:
-        """Take a place if one is free."""
+        """Take a permit for one call. Returns False if none is free."""
         if not self.free:
             return False
         self.free -= 1
         return True
 
     async def wait(self) -> None:
-        """Wait for a place after `take` has failed. Callers get places in the order of arrival."""
+        """Wait for a permit after `take` has failed. Callers are served in order of arrival."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiters.append(waiter)
         try:
             await waiter
         except asyncio.CancelledError:
-            if not waiter.cancelled():  # The caller was cancelled after it got the place.
+            if not waiter.cancelled():  # The caller was cancelled after it got the permit.
                 self.release()
             raise
 
     def release(self) -> None:
-        """Pass a place on to the next caller, or free it."""
+        """Hand a permit to the next waiting caller, or free it if nobody waits."""
         while self._waiters:
             waiter = self._waiters.popleft()
             if not waiter.cancelled():
@@ -120,7 +125,7 @@ class Caller:
         self._begin(None)
 
     def _begin(self, loop: asyncio.AbstractEventLoop | None) -> None:
-        """Start without connections: earlier connections ended with their event loop."""
+        """Reset the state for *loop*. Connections of a previous event loop cannot be reused."""
         self._loop = loop
         self._process = os.getpid()
         self._connections = Connections(self._nodes.avoid, self.credentials)
@@ -181,7 +186,7 @@ class Caller:
             places.release()
 
     def _as_long_poll(self, call: _Call, wait: float, until: float) -> _Call:
-        """Return *call* with the time that the node may wait before it answers."""
+        """Return *call* as a long poll, which the node may hold for up to *wait* seconds."""
         if not self._waiting.free:
             # Wait for a shorter time, so that other long polls can start soon.
             wait = min(wait, CROWDED_WAIT_SECONDS)
@@ -190,13 +195,13 @@ class Caller:
         return _Call(call.name, body, call.extras, seconds, until + wait, is_limited=False)
 
     def _use(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Send calls on *loop* from now on, unless another loop sends them."""
+        """Bind the client to *loop*. Raise RuntimeError if its previous loop is still running."""
         if self._is_in_use():
             raise RuntimeError("event loops cannot share a client: create one for each loop")
         self._begin(loop)
 
     def _is_in_use(self) -> bool:
-        """Whether the client's event loop is running in this process, not only in its parent."""
+        """Whether the client's event loop is running. A loop inherited by a fork does not count."""
         return self._loop is not None and self._loop.is_running() and self._process == os.getpid()
 
     async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
@@ -236,10 +241,13 @@ class Caller:
         )
 
     async def _attempt(self, url: str, call: _Call, clock: asyncio.AbstractEventLoop) -> Answer:
-        """Make one attempt. Status 0: the node was not reached. 504: the response was lost.
+        """Send *call* to one node.
 
-        A node that knows `Prefer: wait` answers a limited call before the time for retries is over,
-        and reports whether it executed the call.
+        The returned status is 0 if the node was not reached, and 504 if the response was lost.
+
+        If `call.is_limited` is set and the retry deadline is near, the node is asked with
+        `Prefer: wait` to answer by that deadline. Its answer then says whether it executed the
+        call. Old nodes do not support this.
         """
         connections, seconds, extras = self._connections, call.answer_seconds, call.extras
         try:
@@ -267,12 +275,12 @@ class Caller:
             self._answered_at, self._refused = clock.time(), None
             return answer
         self._refused = answer
-        if answer.status != UNREACHED:  # Time in which data was arriving does not count.
+        if answer.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
             call.until += connection.transfers.seconds - before
         return answer
 
     async def _prepare_retry(self, url: str, call: _Call, answer: Answer) -> None:
-        """Wait until a failed call may go to the next node. If it may not, raise its error."""
+        """Pause if needed before a retry on the next node. Raise if no retry is allowed."""
         status, value = answer.status, answer.value
         if not _is_retried(answer):
             raise refusal(status, value)

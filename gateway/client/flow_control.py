@@ -25,10 +25,12 @@ class QueueSettings(TypedDict, total=False):
     max_concurrency: int | None  # How many of its tasks may run at the same time.
     rate: Rate | None
     max_length: int | None  # How many of its tasks may wait.
-    weight: int  # How often workers take a task of this queue, compared with their other queues.
+    # This queue's relative share of the task starts on workers that serve several queues.
+    weight: int
     tenant_concurrency: int | None  # How many tasks of each tenant may run at the same time.
     tenant_rate: Rate | None
-    tenant_weights: Mapping[str, int]  # How often a tenant gets a turn. The default is 1.
+    # Each tenant's relative share of task starts. The default is 1.
+    tenant_weights: Mapping[str, int]
 
 
 class FlowControl(Calls):
@@ -49,10 +51,11 @@ class FlowControl(Calls):
         rate: Rate | None = None,
         per: Literal["tenant"] | None = None,
     ) -> Object:
-        """Create or replace a limit for all tasks that name it in their `limits`.
+        """Create or replace a limit. It applies to all tasks that list it in their `limits`.
 
-        *concurrency* is the number of units that running tasks may use. With *per* "tenant", each
-        tenant has a separate limit. Returns the limit.
+        Each task states how many units of the limit it uses. *concurrency* is the number of units
+        that all running tasks together may use. If *per* is "tenant", each tenant has a separate
+        limit. Returns the limit.
         """
         settings = {"concurrency": concurrency, "rate": rate, "per": per}
         return await self.call("set_limit", {"name": name, **_requested(settings)})
@@ -66,7 +69,7 @@ class FlowControl(Calls):
         return await self.call("limit", {"name": name})
 
     async def delete_limit(self, name: str) -> None:
-        """Delete a limit. Tasks that use this name are no longer limited by it."""
+        """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
         await self.call("delete_limit", {"name": name})
 
 

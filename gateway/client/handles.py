@@ -23,7 +23,8 @@ log = logging.getLogger(__name__)
 
 FINAL = frozenset({"completed", *NO_RESULTS})
 WAIT_SECONDS = 30.0  # How long one request waits on the server before it is repeated.
-# A stale read waits for a shorter time, because the node may have lost its leader.
+# The shorter wait for a stale read. The node may have lost contact with the leader, and would then
+# not learn that the task has ended.
 UNLED_SECONDS = 5.0
 _STUCK = frozenset({"worker", "paused"})  # Values of `waiting_for` for tasks that may wait forever.
 LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wait has ended.
@@ -75,7 +76,8 @@ class Handle(Generic[R]):
     async def result(self, *, timeout: float | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
 
-        *timeout* is in seconds. If no node can be reached, the client retries until then.
+        *timeout* is in seconds. If no node can be reached, the client keeps retrying until the
+        timeout.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
@@ -138,10 +140,10 @@ class Handle(Generic[R]):
     async def _look(self, wait: float, *, patience_seconds: float | None = None) -> Object:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.
 
-        A completed task never changes again, so the first read may use any node's local state. The
-        other final states can be undone by a retry, so they are confirmed by a linearizable read.
-        If the first read finds no final state, its node may have lost contact to the leader, so the
-        following reads are linearizable.
+        A completed task never changes again, so the first read may use any node's local state. A
+        failed, cancelled or expired task may have been retried since, so these statuses are
+        confirmed by a linearizable read. If the first read finds the task unfinished, the node may
+        have lost contact with the leader, so all later reads are linearizable.
         """
         known_index, self._known_index = self._known_index, None
         if known_index is None or not wait:
@@ -170,8 +172,8 @@ class Handle(Generic[R]):
 
 
 def _why_waiting(task: Object) -> str:
-    """Return the reason why the task has not ended, as the end of a sentence; empty if unknown."""
-    why = task.get("waiting_detail")  # Old nodes do not send it.
+    """Return ": " and the reason why the task has not ended, or "" if the reason is unknown."""
+    why = task.get("waiting_detail")  # Old nodes do not send this field.
     if task["status"] == "retrying":
         why = f"its last attempt failed, and it will be retried: {task['error']}"
     return f": {why}" if why else ""

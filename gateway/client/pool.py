@@ -20,7 +20,7 @@ class Connections:
         self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
         self._credentials = credentials
         self._opened: dict[str, asyncio.Task[Connection]] = {}
-        # The connections that the tasks in `_opened` have opened.
+        # The established connections: the results of the asyncio tasks in `_opened`.
         self._ready: dict[str, Connection] = {}
         # Connections to stopping nodes: they get no new calls, but still receive responses.
         self.leaving: set[Connection] = set()
@@ -52,7 +52,8 @@ class Connections:
         if opening is None or _has_ended(opening):
             # The connection outlives this call, so it does not belong to the call's trace.
             opening = asyncio.create_task(self._open(url), context=Context())
-            # `_has_ended` also reads the exception. asyncio may log exceptions that nothing reads.
+            # `_has_ended` retrieves the task's exception, if any. Otherwise asyncio might log that
+            # the exception was never retrieved.
             opening.add_done_callback(_has_ended)
             self._opened[url] = opening
         return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
@@ -68,7 +69,9 @@ class Connections:
     def _on_pushed(self, url: str, pushed: Pushed) -> None:
         opening = self._opened.get(url)
         if pushed.kind != "leaving" or opening is None or not opening.done():
-            return  # If the connection is still opening, the node refuses its first call.
+            # A connection that is still opening can ignore the notice, because the stopping node
+            # will refuse its first call anyway.
+            return
         connection = self._opened.pop(url).result()
         self._ready.pop(url, None)
         self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
@@ -76,7 +79,10 @@ class Connections:
         self._on_leaving(url)
 
     def close_if_idle(self, connection: Connection) -> None:
-        """Close a stopping node's connection after the last response: the node waits for this."""
+        """Close the connection to a stopping node once all its calls are answered.
+
+        The node waits for its clients to close their connections.
+        """
         if connection in self.leaving and (connection.is_idle or connection.closed.is_set()):
             self.leaving.discard(connection)
             self._close_soon(connection)

@@ -1,7 +1,7 @@
 """An event loop in a background thread, on which other threads run coroutines.
 
-The thread starts with the first coroutine. A forked process, which has no copy of the thread,
-starts its own.
+The thread starts with the first coroutine. A forked process does not inherit the thread, so it
+starts a new one.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class Portal:
                     return
                 yield item
         finally:
-            if self._why_unusable() is None:  # A stopped loop has closed its generators.
+            # If the loop has stopped, it has already closed *items*.
+            if self._why_unusable() is None:
                 self.run(items.aclose())
 
     def close(self, cleanup: Coroutine[Any, Any, None]) -> None:

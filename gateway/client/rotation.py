@@ -24,7 +24,10 @@ class Rotation(Generic[N]):
         return len(self._nodes)
 
     def __iter__(self) -> Iterator[N]:
-        """Yield each node once, beginning with `first`. Later changes of `first` have no effect."""
+        """Yield each node once, beginning with `first`.
+
+        If `first` changes during the iteration, the order stays the same.
+        """
         first = self._first
         yield from self._nodes[first:]
         yield from self._nodes[:first]
@@ -34,6 +37,6 @@ class Rotation(Generic[N]):
         self._first = self._nodes.index(node)
 
     def avoid(self, node: N) -> None:
-        """Ask the successor of *node* first, unless another caller has already switched."""
+        """If *node* is still the first to be asked, make the next node the first."""
         if self._nodes[self._first] == node:
             self._first = (self._first + 1) % len(self._nodes)

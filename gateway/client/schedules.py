@@ -56,7 +56,7 @@ class Schedules(Calls):
         return await self.call("schedule", {"name": name})
 
     async def pause_schedule(self, name: str, *, note: str | None = None) -> Object:
-        """Submit no tasks of the schedule until it is resumed. Returns the schedule."""
+        """Pause the schedule. It submits no tasks until it is resumed. Returns the schedule."""
         return await self.call("pause_schedule", {"name": name, "note": note})
 
     async def resume_schedule(self, name: str) -> Object:
@@ -68,14 +68,14 @@ class Schedules(Calls):
         return await self.call("run_schedule", {"name": name, "id": new_id()})
 
     async def delete_schedule(self, name: str) -> None:
-        """Delete a schedule. The tasks that it has submitted are kept."""
+        """Delete a schedule. Tasks that the schedule has already submitted are kept."""
         await self.call("delete_schedule", {"name": name})
 
 
 def _task(submission: Submission[Any]) -> dict[str, Any]:
-    """The description of the task without an id, because each task of a schedule gets a new one.
+    """Return the task's request body without an id. Each run of a schedule gets its own id.
 
-    If the caller has set an id, it is kept, so that the node refuses the request.
+    An id that the caller set explicitly stays in the body, so that the node reports it as an error.
     """
     body = submission.body()
     if "id" not in submission.options:

@@ -1,7 +1,8 @@
 """Failed HTTP requests: stop aiohttp's client from retrying them, and say why they failed.
 
 When a connection closes without a response, aiohttp resends a GET, PUT or DELETE automatically. If
-the second attempt is refused, the caller sees only that error and assumes that nothing was sent.
+the second attempt cannot connect, the caller sees only that error, and wrongly assumes that the
+request was never sent.
 """
 
 from __future__ import annotations

@@ -60,8 +60,9 @@ class SubmitOptions(TaskOptions, total=False):
     key: str  # Tasks with the same key in one queue run one at a time, in order.
     # Whether later tasks with this key may run after this task has failed.
     key_on_failure: Literal["continue", "hold"]
-    tenant: str  # The tenants of a queue take turns.
-    # Submit no task if an equal task is waiting, is unfinished, or was submitted within this time.
+    tenant: str  # Who the task belongs to. A queue starts its tenants' tasks in rotation.
+    # Skip the submission if an equal task exists. The value says which tasks count: waiting ones,
+    # unfinished ones, or those submitted within the given duration.
     unique: Literal["waiting", "unfinished"] | Duration
     unique_key: str  # For `unique`, tasks with the same `unique_key` are equal.
 
@@ -74,7 +75,9 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     return plain
 
 
-ALL_ARGUMENTS = "*"  # The `argument` of a submission whose data maps parameter names to values.
+# This value of a submission's `argument` field means that the data maps the handler's parameter
+# names to values.
+ALL_ARGUMENTS = "*"
 
 
 class Submission(Generic[R_co]):

@@ -25,7 +25,7 @@ class _Loop(asyncio.SelectorEventLoop):
         """Resolve a host name."""
         try:
             return await super().getaddrinfo(*args, **options)
-        except RuntimeError:  # The program is exiting: the thread pool takes no more work.
+        except RuntimeError:  # The program is exiting, so the thread pool accepts no more work.
             return socket.getaddrinfo(*args, **options)
 
     if sys.platform != "win32":
@@ -35,7 +35,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """Create an event loop for a thread of `start_thread`."""
+    """Create an event loop that can run in a thread started by `start_thread`."""
     if _monkey() is None:
         return _Loop()
     import uvloop  # noqa: PLC0415 - Only with gevent, which replaces modules that asyncio uses.
@@ -59,7 +59,8 @@ def start_thread(work: Callable[[], None], name: str) -> Callable[[], None]:
         finally:
             ended.set_result(None)
 
-    # `get_hub` makes gevent import its parts. If two threads did so at once, both could hang.
+    # The first call of `get_hub` imports gevent's modules. Call it before the thread starts,
+    # because two threads that import these modules at the same time could hang.
     sys.modules["gevent"].get_hub()
     monkey.get_original("_thread", "start_new_thread")(run, ())
     return lambda: result_of(ended)

@@ -17,7 +17,8 @@ def parse_urls(given: str | Iterable[str]) -> tuple[str, ...]:
     """Parse a list or comma-separated string of URLs. A bare `host:port` gets `http://`.
 
     Raises:
-        ConfigurationError: there is no URL, or one is invalid. This is a subclass of ValueError.
+        ConfigurationError: there is no URL, or one is invalid. `ConfigurationError` is a subclass
+            of ValueError.
     """
     parts = given.split(",") if isinstance(given, str) else given
     urls = tuple(map(_parse_url, filter(None, (part.strip() for part in parts))))
@@ -42,7 +43,10 @@ def is_url(text: str) -> bool:
 
 
 def is_host(name: str) -> bool:
-    """Whether *name* can be passed to a resolver, which raises on labels over 63 characters."""
+    """Whether *name* can safely be passed to the DNS resolver.
+
+    The resolver raises an exception if a dot-separated part has more than 63 characters.
+    """
     try:
         name.encode("idna")
     except UnicodeError:

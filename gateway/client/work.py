@@ -30,7 +30,7 @@ class Work(Calls):
         return await self.call("register", {"id": new_id(), **session})
 
     async def lease(self, worker_id: str, *, slots: int = 1, wait: float = 0) -> list[Object]:
-        """Lease up to *slots* tasks. Waits up to *wait* seconds, and may return none."""
+        """Lease up to *slots* tasks. Waits up to *wait* seconds; the list may be empty."""
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
         leased: list[Object] = (await self.call("lease", body, wait=wait))["tasks"]
         return leased
@@ -40,8 +40,8 @@ class Work(Calls):
     ) -> Object:
         """Renew the session and the given leases. Returns lost leases and the tasks to cancel.
 
-        *blocked_slots* is the number of slots whose handlers do not stop. These slots get no new
-        tasks.
+        *blocked_slots* is the number of slots whose handlers keep running after they were cancelled
+        or timed out. These slots get no new tasks.
         """
         body: dict[str, object] = {"id": worker_id, "lease_tokens": list(lease_tokens)}
         if blocked_slots:
