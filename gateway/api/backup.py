@@ -1,8 +1,8 @@
 """`GET /cluster/backup`: a consistent copy of the whole state, as one file.
 
 Any node can answer. The copy contains everything that was acknowledged before the request. The
-response has no `Content-Length`, so that proxies forward it while it arrives. The last frame marks
-the end of the copy.
+response has no `Content-Length`, so that proxies stream it instead of buffering it. The backup's
+own last frame marks its end.
 """
 
 from __future__ import annotations
@@ -28,7 +28,11 @@ _log = logging.getLogger(__name__)
 
 
 async def download(request: web.Request, service: Service) -> web.StreamResponse:
-    """Send the copy. If that fails halfway, disconnect, so that the copy cannot look complete."""
+    """Send the backup.
+
+    If sending fails halfway, abort the connection, so that the client cannot mistake a partial
+    backup for a complete one.
+    """
     queries.nothing(HttpCall(service, request).query)
     response = web.StreamResponse(headers=_HEADERS)
     if request.method == "HEAD":

@@ -1,7 +1,8 @@
 """Handlers for `/cluster`, `/health`, `/livez` and `/readyz`.
 
 Reads show this node's own view and need no quorum. Any node accepts membership changes, leadership
-transfers and upgrades, and the leader carries them out. Repeating a completed change succeeds.
+transfers and upgrades, and the leader carries them out. If a change has already been made, a
+repeated request for it succeeds.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ RAFT = Field(
 WAIT = Field(
     "wait",
     field_types.wait_seconds,
-    "Seconds to wait until the node has caught up and votes; 60 at most.",
+    "Seconds to wait until the new node has caught up and become a voter; 60 at most.",
     default=WAIT_SECONDS_MAX,
 )
 TO = Field(
@@ -70,7 +71,7 @@ def _done(call: Call) -> Reply:
 
 
 async def add(call: Call) -> Reply:
-    """`POST /cluster/members`: add a running node; it votes once it has caught up."""
+    """`POST /cluster/members`: add a running node. It becomes a voter once it has caught up."""
     queries.nothing(call.query)
     members = await call.parse(lambda body: MEMBER.read(body.value))
     members.close()
@@ -135,7 +136,7 @@ async def cluster(call: Call) -> Reply:
 
 
 async def nodes(call: Call) -> Reply:
-    """`GET /cluster/nodes`: each node's answer to `GET /cluster`, or why there is none."""
+    """`GET /cluster/nodes`: each node's answer to `GET /cluster`, or the error if it gave none."""
     queries.nothing(call.query)
     replica, own_view = call.service.replica, _own_view(call)
     shown = {
@@ -162,7 +163,7 @@ def _own_view(call: Call) -> dict[str, object]:
 
 
 async def cluster_log(call: Call) -> Reply:
-    """`GET /cluster/log`: applied entries; payloads are truncated, `meta` values omitted."""
+    """`GET /cluster/log`: applied log entries, with truncated payloads and no `meta` values."""
     check_all_queues()
     wanted = queries.log_page(call.query)
     raw = call.service.replica.entries(

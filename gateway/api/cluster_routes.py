@@ -1,4 +1,4 @@
-"""The routes of the cluster and its nodes, and the responses that are streams."""
+"""The routes for the cluster and its nodes, and the routes that stream their response."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ CLUSTER_ROUTES: tuple[Route, ...] = (
     ),
     Route(
         *("nodes", "GET", "/cluster/nodes", cluster.nodes),
-        Told("Get the cluster as each of its nodes sees it.", cluster_responses.NODES),
+        Told("Get each node's own view of the cluster.", cluster_responses.NODES),
         roles=(Role.READ,),
     ),
     Route(
@@ -104,7 +104,7 @@ CLUSTER_ROUTES: tuple[Route, ...] = (
     ),
     Route(
         *("access", "GET", "/access", access.show),
-        Told("Get what the caller may do, and the name of its token.", cluster_responses.ACCESS),
+        Told("Get the name and permissions of the caller's token.", cluster_responses.ACCESS),
         roles=ALL,
     ),
     Route(

@@ -1,8 +1,9 @@
 """`GET /`: the dashboard, a page that uses the API like any other client.
 
-The files contain no data of the cluster, so `quorate gateway` and a node that is still starting can
-serve them too. Each file's path contains a digest of all files. Browsers can therefore cache the
-files until another version is installed. The JavaScript modules are served as one script.
+The dashboard's files contain no cluster data, so `quorate gateway` and a node that is still
+starting can serve them too. The URL of each script, style sheet and image contains a hash of all
+the files. Browsers can therefore cache the files until another version is installed. The JavaScript
+modules are served as one script.
 """
 
 from __future__ import annotations
@@ -29,10 +30,12 @@ _TYPES = {
     ".svg": "image/svg+xml",
 }
 _FOR_EVER = "public, max-age=31536000, immutable"
-# The URLs that a content security policy can allow. It cannot allow IPv6 addresses (CSP 3, §2.3.1).
+# Matches the URLs that can be listed in a content security policy. IPv6 addresses cannot be listed
+# (CSP 3, §2.3.1).
 _SOURCE = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]{1,5})?")
 
-# The page may run only our own scripts, and these cannot write HTML: all data stays text.
+# The page may run only our own scripts, and the browser does not let them insert strings as HTML.
+# Data is therefore always shown as plain text.
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src {sources}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
@@ -63,7 +66,11 @@ class _Files(NamedTuple):
 
 
 def add_dashboard(app: web.Application, nodes: Urls) -> None:
-    """Serve the dashboard. The page may also connect to *nodes*, in case its own server stops."""
+    """Serve the dashboard.
+
+    The page is also allowed to connect to the URLs that *nodes* returns, so that it keeps working
+    if the server that it was loaded from stops.
+    """
     files = _files()
 
     async def page(request: web.Request) -> web.Response:
@@ -81,7 +88,8 @@ async def _file(request: web.Request) -> web.Response:
     files, path = _files(), request.match_info["path"]
     if path not in files.by_path or path == _PAGE:
         raise web.HTTPNotFound
-    # During an upgrade, a load balancer may ask this node for a file of another version.
+    # During an upgrade, a load balancer may send this node a request for another version's file.
+    # The browser must not cache that response, because it has this version's content.
     is_known = request.match_info["digest"] == files.digest
     caching = {"Cache-Control": _FOR_EVER if is_known else "no-store"}
     return _response(request, files.by_path[path], caching)

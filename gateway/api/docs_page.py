@@ -1,6 +1,7 @@
 """`GET /docs` and `GET /openapi.json`: the API described for people and for programs.
 
-Both need no replica and are the same on every node. The page uses no script.
+Both responses are the same on every node, and work without a replica. The page contains no
+JavaScript.
 """
 
 from __future__ import annotations
@@ -137,7 +138,7 @@ def _problems() -> str:
 
 
 def _limits(schema: Mapping[str, Any]) -> str:
-    """What a schema allows, in a few words."""
+    """Describe in a few words which values *schema* allows."""
     if "$ref" in schema:
         return _referred(schema)
     if "anyOf" in schema:

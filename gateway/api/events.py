@@ -32,7 +32,8 @@ from quorate.gateway.server.calls import HttpCall, header_of, weight
 from quorate.gateway.server.service import Service
 from quorate.gateway.server.streams import EVENT_STREAM, RETRY_MS
 
-FRAMES_REMEMBERED_MAX = 4_096  # Encoded events to keep, so that all readers can share them.
+# How many encoded events are cached, so that readers can share the encoding work.
+FRAMES_REMEMBERED_MAX = 4_096
 
 
 class Wanted(NamedTuple):
@@ -67,7 +68,7 @@ class Wanted(NamedTuple):
 
 
 def event(happened: Event, mark: str) -> dict[str, object]:
-    """Return *happened* in the form of the API, with null for fields that do not apply.
+    """Convert the event *happened* to its API form. Fields that do not apply are null.
 
     *mark* identifies the cluster. `time` is cluster time, in milliseconds.
     """
@@ -152,7 +153,8 @@ def asked(query: Mapping[str, object], headers: Mapping[str, str]) -> tuple[Plac
     """
     members = EVENTS.read(query)
     after: Place | From = members.get(LAST_EVENT_ID, members[FROM])
-    # The header takes precedence: a browser reconnects to its first URL and adds the header.
+    # The header takes precedence over the query. When a browser reconnects, it reuses the original
+    # URL with its outdated position, and sends the current position in the header.
     seen = headers.get(LAST_SEEN, "")
     if seen:
         try:
@@ -174,7 +176,7 @@ READERS_MAX = 100  # How many clients may stream events from one node at the sam
 KEEP_ALIVE_SECONDS = 15.0  # Many proxies close connections that are silent for 30 seconds.
 # The maximum number of events sent in one loop iteration. Sending them takes about 15 ms.
 BATCH_MAX = 2_000
-PACE_SECONDS = 0.05  # Pause between two batches, so that more events are sent together.
+PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for the next one.
 
 _HEADERS = {
     "Content-Type": f"{EVENT_STREAM}; charset=utf-8",
@@ -227,7 +229,7 @@ class _EventStream:
         self._service = service
         self._caller = current_caller()
         self._loop = asyncio.get_running_loop()
-        self._reached = watch.start  # All events up to here were sent or filtered out.
+        self._reached = watch.start  # All events up to this position were sent or filtered out.
         self._keep_alive_at = 0.0
 
     async def run(self) -> None:
@@ -248,7 +250,7 @@ class _EventStream:
                 await self._write(_lost_frame(lost, self._service.mark))
                 return
             if not self._service.gate.is_current(self._request, self._caller):
-                return  # The token's permissions changed. They are checked again on reconnect.
+                return  # The token's permissions changed. The client must reconnect.
             if events:
                 await self._send_events(events)
                 await asyncio.sleep(PACE_SECONDS)

@@ -4,8 +4,9 @@ A browser then needs one request instead of one for each module. Each module bec
 that its names do not collide with those of other modules. The function returns the exports of the
 module. Comments that fill whole lines are left out.
 
-Only what the dashboard's modules use is supported: `import { a, b as c } from "./file.js";`, and
-`export` before a `const`, `function` or `class`, each at the start of a line.
+Only the syntax that the dashboard's modules use is supported:
+`import { a, b as c } from "./file.js";`, and `export` before a `const`, `function` or `class`, each
+at the start of a line.
 """
 
 from __future__ import annotations

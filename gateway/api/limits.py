@@ -14,7 +14,7 @@ from quorate.gateway.server.calls import Call, Reply
 
 
 async def list_limits(call: Call) -> Reply:
-    """`GET /limits`: a page of the limits, by name."""
+    """`GET /limits`: a page of the limits, sorted by name."""
     query, reading = queries.limit_listing(call.query)
     answered = await call.service.read(query, reading)
     page = [serializers.limit(view) for view in answered.value.limits]

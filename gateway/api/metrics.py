@@ -1,7 +1,7 @@
 """`GET /metrics`: this node's metrics for Prometheus.
 
 Values are read at the time of the scrape and encoded on a thread. The number of series is limited,
-so clients cannot create too many by using many names.
+so clients cannot flood Prometheus by using many different queue or limit names.
 """
 
 from __future__ import annotations
@@ -143,8 +143,9 @@ def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:
 async def _state_metrics(service: Service) -> list[Metric]:
     """The metrics of tasks, queues and workers, from the state that this node has applied.
 
-    Call this only after the node has caught up. While it replays its log after a start, counters
-    are lower than before, and Prometheus would count the same tasks twice.
+    Call this only after the node has caught up. While a restarted node replays its log, its
+    counters are lower than before the restart. Prometheus would treat that as a counter reset, and
+    count the replayed tasks a second time.
     """
     counts = (await service.read(Count(), STALE)).value
     queues = (await service.read(ListQueues(limit=QUEUES_MAX), STALE)).value.queues
@@ -162,7 +163,8 @@ async def _state_metrics(service: Service) -> list[Metric]:
         _gauge("workers_active", "Workers with an active session.", counts.workers_active),
         _gauge(
             "worker_slots_blocked",
-            "Blocked slots of active workers. A slot is blocked if its handler does not stop.",
+            "Blocked slots of active workers. A slot is blocked if its handler keeps running after "
+            "it was cancelled or timed out.",
             counts.slots_blocked,
         ),
         *_queue_metrics(queues, by_status, service.replica.cluster_now_ms()),
@@ -174,12 +176,12 @@ async def _state_metrics(service: Service) -> list[Metric]:
 
 def _limit_metrics(limits: Iterable[LimitView]) -> Iterator[Metric]:
     in_use = GaugeMetricFamily(
-        "quorate_limit_in_use", "Number of units that running tasks use.", labels=["limit"]
+        "quorate_limit_in_use", "Units of the limit that running tasks use.", labels=["limit"]
     )
     concurrency = GaugeMetricFamily(
         "quorate_limit_concurrency",
-        "Maximum number of units that all running tasks together may use. If the limit is per "
-        "tenant, this is the maximum of each tenant.",
+        "Maximum number of the limit's units that running tasks may use in total. For a per-tenant "
+        "limit, this maximum applies to each tenant separately.",
         labels=["limit"],
     )
     for limit in limits:
@@ -281,7 +283,7 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
         "Time from proposing a command on this node to its reply.",
         measures.commit_seconds,
     )
-    yield _histogram("loop_lag_seconds", "Delay of timers on the event loop.", measures.lag_seconds)
+    yield _histogram("loop_lag_seconds", "How late event loop timers fire.", measures.lag_seconds)
 
 
 def _response_metrics(measures: Measures) -> Iterator[Metric]:

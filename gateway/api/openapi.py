@@ -1,7 +1,7 @@
 """The API as an OpenAPI 3.1 document, generated from the routes.
 
-The paths come from the routes. The fields and their limits come from the shapes that validate
-bodies and queries. The problem codes come from the table of problems.
+The paths come from the routes. The fields and their limits come from the `Shape` objects that
+validate bodies and query parameters. The problem codes come from the table of problems.
 """
 
 from __future__ import annotations
@@ -165,7 +165,8 @@ def _connect() -> dict[str, Any]:
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
     """Build a route's OpenAPI security requirements.
 
-    Any one of *roles* is enough. The empty requirement covers nodes that do not use tokens.
+    Any one of *roles* is enough. The list also contains an empty requirement, which in OpenAPI
+    makes the token optional, because some nodes do not use tokens.
     """
     needed = [{_TOKEN: [role.value]} for role in roles]
     return [{}, *needed] if roles else []
@@ -219,7 +220,7 @@ def _parameter(field: Field[Any], place: str) -> dict[str, Any]:
 
 def _body(shape: Shape, *, is_bulk: bool) -> Schema:
     schema = shape.reference
-    # In JSON and msgpack, the body is an object with a list of tasks instead of lines.
+    # The schema of an NDJSON body. A JSON or msgpack body is an object with a list of tasks.
     lines = {"type": "string", "description": "One task per line."}
     media = [*Format, LINES] if is_bulk else [*Format]
     limit = (

@@ -30,7 +30,7 @@ QUEUE_ROUTES: tuple[Route, ...] = (
     Route(
         *("queue", "GET", "/queues/{name}", queues.get_queue),
         Told(
-            "Get a queue. A name without tasks is shown as an empty queue.",
+            "Get a queue. An unused queue name returns an empty queue, not an error.",
             response_schemas.QUEUE,
             query=queries.READING,
         ),
@@ -89,7 +89,7 @@ QUEUE_ROUTES: tuple[Route, ...] = (
     Route(
         *("set_limit", "PUT", "/limits/{name}", limits.set_limit),
         Told(
-            "Create or replace a limit for all tasks that name it in their `limits`.",
+            "Create or replace a limit. It applies to all tasks that list it in their `limits`.",
             response_schemas.LIMIT,
             also=(201,),
             body=flow_control.LIMIT_SETTINGS,
@@ -100,7 +100,7 @@ QUEUE_ROUTES: tuple[Route, ...] = (
     Route(
         *("delete_limit", "DELETE", "/limits/{name}", limits.delete),
         Told(
-            "Delete a limit; tasks that name it run without it.",
+            "Delete a limit. Tasks that list it in their `limits` are no longer restricted by it.",
             response_schemas.SUCCESS,
             problems=("limit_unknown", "upgrade_pending"),
         ),
@@ -149,7 +149,7 @@ QUEUE_ROUTES: tuple[Route, ...] = (
     Route(
         *("delete_schedule", "DELETE", "/schedules/{name}", schedules.delete),
         Told(
-            "Delete a schedule. The tasks that it has submitted are kept.",
+            "Delete a schedule. Tasks that the schedule has already submitted are kept.",
             response_schemas.SUCCESS,
             problems=("schedule_unknown", "upgrade_pending"),
         ),

@@ -37,7 +37,10 @@ from quorate.gateway.wire.ids import new_id
 
 
 async def get_operation(call: Call) -> Reply:
-    """`GET /operations/{id}`: an operation's progress, until an hour after its end."""
+    """`GET /operations/{id}`: an operation's progress.
+
+    A finished operation can be read for one more hour.
+    """
     reading = queries.reading(call.query)
     operation_id = call.path_id("operation_unknown")
     answered = await call.service.read(GetOperation(operation_id), reading)
@@ -57,7 +60,10 @@ async def started(call: Call, command: Command[Started | Refused]) -> Reply:
 
 
 async def list_queues(call: Call) -> Reply:
-    """`GET /queues`: a page of the queues that have tasks or settings or are paused, by name."""
+    """`GET /queues`: a page of queues, sorted by name.
+
+    A queue is listed if it has tasks, has settings, or is paused.
+    """
     query, reading = queries.queue_listing(call.query)
     answered = await call.service.read(query, reading)
     count = response_sizes.queues_fitting(answered.value.queues)
@@ -95,7 +101,7 @@ def _shown(service: Service, view: QueueView) -> dict[str, object]:
 
 
 async def pause(call: Call) -> Reply:
-    """`POST /queues/{name}/pause`: start no tasks of the queue. Running tasks continue."""
+    """`POST /queues/{name}/pause`: stop starting the queue's tasks. Running tasks continue."""
     return await _change_pause(call, PauseQueue(name_of(call)))
 
 
@@ -118,7 +124,7 @@ async def _change_pause(call: Call, command: Command[PauseChanged | Refused]) ->
 
 
 def name_of(call: Call) -> str:
-    """The name in the path.
+    """Return the validated `{name}` parameter of the request's path.
 
     Raises:
         Problem: 422, the name is invalid.

@@ -1,6 +1,6 @@
 """`GET /dashboard/reports`: the fault-injection reports in the directory of `--reports`.
 
-A report is a web page that anybody may have written. The node therefore sends it with a
+A report is an HTML file from an untrusted source. The node therefore sends it with a
 Content-Security-Policy that stops its scripts and isolates it from the dashboard.
 """
 
@@ -24,7 +24,8 @@ from quorate.gateway.wire.offload import aside
 PATH = "/dashboard/reports"
 META = "quorate-report"  # The name of the `meta` element that has the summary.
 REPORTS_MAX = 100
-_HEAD_BYTES = 16 << 10  # Only this first part of a page is read. It contains the summary.
+# The summary is searched for only in this many bytes at the start of a report.
+_HEAD_BYTES = 16 << 10
 _ROLES = (Role.READ,)
 _SUMMARY = re.compile(rb'<meta name="quorate-report" content="([^"]*)">')
 _TIME_MAX = 1 << 40  # Unix seconds.
@@ -39,7 +40,7 @@ _HEADERS = {
 
 
 class Summary(NamedTuple):
-    """The summary embedded in a fault-injection report. The list of reports shows it."""
+    """The summary embedded in a fault-injection report. It is shown in the list of reports."""
 
     name: str
     verdict: str  # `held`, `broken` or `inconclusive`.

@@ -1,4 +1,4 @@
-"""What a route is: a method on a path, its handler, and its description in `/openapi.json`."""
+"""Defines a route: an HTTP method and path, a handler, and a description for `/openapi.json`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Told(NamedTuple):
     status: int = 200
     query: Shape = queries.NOTHING
     body: Shape | None = None
-    problems: tuple[str, ...] = ()  # Problem codes besides those that all routes have.
+    problems: tuple[str, ...] = ()  # Error codes in addition to those common to all routes.
     path: Mapping[str, Check[str]] = _PATH
     also: tuple[int, ...] = ()  # Other statuses that have the same response body.
     takes_lines: bool = False

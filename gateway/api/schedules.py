@@ -29,7 +29,7 @@ R = TypeVar("R")
 
 
 async def list_schedules(call: Call) -> Reply:
-    """`GET /schedules`: a page of the schedules, by name."""
+    """`GET /schedules`: a page of the schedules, sorted by name."""
     query, reading = queries.schedule_listing(call.query)
     answered = await call.service.read(query, reading)
     count = schedules.fitting(answered.value.schedules)
@@ -80,7 +80,7 @@ async def delete(call: Call) -> Reply:
 
 
 async def pause(call: Call) -> Reply:
-    """`POST /schedules/{name}/pause`: submit no tasks until it is resumed."""
+    """`POST /schedules/{name}/pause`: pause a schedule, so that it submits no tasks."""
     note = await call.parse(lambda body: schedules.note_of(body.value), empty={})
     return await _change(call, PauseSchedule(name_of(call), note))
 
@@ -113,7 +113,7 @@ async def _proposed(call: Call, command: Command[R | Refused]) -> Committed[R]:
 
 
 async def _after(call: Call, name: str, index: int) -> dict[str, object]:
-    """The schedule after the write at *index*."""
+    """Read the schedule once this node has applied the write at log index *index*."""
     view = (await call.service.read_after(GetSchedule(name), index)).value
     return schedules.schedule(_known(name, view, {}))
 
@@ -126,9 +126,10 @@ def _known(name: str, view: ScheduleView | None, headers: dict[str, str]) -> Sch
 
 
 def _in_known_encoding(command: PutSchedule, known: ScheduleView) -> PutSchedule:
-    """Return *command*. If the stored schedule has equal data, use the stored encoding.
+    """Return *command*, with the stored schedule's payload if both decode to the same data.
 
-    The state machine compares bytes, but JSON and msgpack write the same data differently.
+    The state machine compares bytes, so it would otherwise see a change if the same data was sent
+    once as JSON and once as msgpack.
     """
     new, old = command.definition, known.definition
     if new.payload == old.payload or not is_same(

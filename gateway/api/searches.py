@@ -1,4 +1,4 @@
-"""Handlers that search all tasks: lists, groups of failures, and actions on the tasks that match.
+"""Handlers that search all tasks: task lists, failure groups, and bulk actions.
 
 The node that receives the request searches its own state, in steps of a few milliseconds. After
 each step, all searches pause for as long as the step took, so that the node can do other work.
@@ -54,7 +54,7 @@ async def list_tasks(call: Call) -> Reply:
 
 
 async def list_failures(call: Call) -> Reply:
-    """`GET /tasks/failures`: failed tasks in groups, the group with the newest failure first."""
+    """`GET /tasks/failures`: groups of failed tasks, sorted by latest failure, newest first."""
     query, limit, reading = queries.failure_listing(call.query)
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = replace(query, until_ms=until_ms)
@@ -143,7 +143,7 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
 
 
 async def _next(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
-    """The next step of a search, followed by a pause of the same length.
+    """Run the next step of a search, then pause for as long as the step took.
 
     Raises:
         Problem: the search has taken too long, or the node is stopping.

@@ -25,7 +25,8 @@ from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import Format, pack
 from quorate.gateway.wire.frames import Called, Told, packed_reply
 
-# The packed reply to a call, or its problem. None means that the call must be run separately.
+# The outcome of one call: its encoded reply, or an error. None means that the call must be run
+# again on its own, outside the group.
 Outcome = bytes | Problem | None
 
 _EXTRAS = {"prefer": MINIMAL}
@@ -35,14 +36,18 @@ _log = logging.getLogger(__name__)
 
 
 def is_enabled(service: Service) -> bool:
-    """Whether calls may be grouped. Tracing and tokens for some queues need separate calls."""
+    """Whether calls may be grouped.
+
+    They must run separately if tracing is on, if the caller's token is limited to some queues, or
+    if the cluster's state machine version is too old.
+    """
     caller = current_caller()
     is_limited = caller is not None and caller.is_limited
     return not is_limited and active() is None and service.rules >= SUBMIT_EACH_FROM
 
 
 def fits(frame: Told) -> bool:
-    """Whether *frame* submits a task, and its only option asks for the minimal reply."""
+    """Whether *frame* is a `submit` call with no options other than `prefer: return=minimal`."""
     return type(frame) is Called and frame.name == "submit" and frame.extras == _EXTRAS
 
 
@@ -77,7 +82,9 @@ def _outcome(
 ) -> Outcome:
     if isinstance(reply, Refused):
         if reply.refusal is Refusal.ID_CONFLICT:
-            return None  # The earlier task may have the same data in another encoding.
+            # The existing task with this id may have the same data in another encoding.
+            # `tasks.submit` checks for that.
+            return None
         return problems.of_refusal(reply, write_headers(committed))
     task_id, status, is_duplicate = reply
     value = {"id": task_id, "status": status or GONE, "success": True, "task_id": task_id}

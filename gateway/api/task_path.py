@@ -1,4 +1,4 @@
-"""Handler for `/tasks/{id}/path`: which nodes a submission went through, and how fast.
+"""Handler for `/tasks/{id}/path`: the nodes that handled a submission, and its commit latency.
 
 The replicated log says which node received a submission. The leader that appended a submission
 remembers for a while how long a majority took to store it.
@@ -17,7 +17,7 @@ from quorate.gateway.wire.offload import aside
 
 
 async def get_path(call: Call) -> Reply:
-    """`GET /tasks/{id}/path`: the nodes that received and appended the submission."""
+    """`GET /tasks/{id}/path`: which node received the submission, and which leader logged it."""
     queries.nothing(call.query)
     task_id = call.path_id("task_unknown")
     timeline = (await call.service.read(Timeline(task_id), STALE)).value

@@ -27,7 +27,7 @@ _SUBMITTING = (
 
 
 def _acting(kind: OperationKind, says: str) -> Told:
-    """The description of an action on the tasks that match a filter."""
+    """Build the OpenAPI description of a bulk action, such as retrying all matching tasks."""
     return Told(
         says,
         response_schemas.ACTION_STARTED,
@@ -122,7 +122,7 @@ TASK_ROUTES: tuple[Route, ...] = (
     Route(
         *("task_path", "GET", "/tasks/{id}/path", task_path.get_path),
         Told(
-            "Get the nodes that handled a task's submission; unknown fields are null.",
+            "Get the nodes that handled a task's submission. Values that are not known are null.",
             response_schemas.TASK_PATH,
             problems=("task_unknown",),
         ),
@@ -131,7 +131,7 @@ TASK_ROUTES: tuple[Route, ...] = (
     Route(
         *("cancel", "DELETE", "/tasks/{id}", tasks.cancel),
         Told(
-            "Cancel a task. If it is running, its worker stops it.",
+            "Cancel a task. If the task is running, its worker is told to stop it.",
             response_schemas.MOVED_TASK,
             status=202,
             problems=("task_unknown", "not_cancellable"),

@@ -54,7 +54,8 @@ from quorate.gateway.wire.offload import aside
 if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import Spans
 
-# Larger pages are built one at a time: thirty at once would block the event loop for a second.
+# Pages with a higher `limit` than this are built one at a time. Building thirty of them at once
+# would block the event loop for a second.
 LIMIT_SMALL = 100
 
 P = TypeVar("P", TaskPage, DeadPage)
@@ -63,10 +64,11 @@ P = TypeVar("P", TaskPage, DeadPage)
 async def page(
     service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
 ) -> Answered[P]:
-    """Return the page that `ask(limit)` finds, with fewer tasks if it would be too large."""
+    """Run the query `ask(limit)`. Return fewer tasks if the response would be too large."""
     if limit <= LIMIT_SMALL:
         return await _page(service, ask, limit, reading)
-    readable = await service.read(Span(), reading)  # Wait for the state before taking the lock.
+    # Wait until this node's state is fresh enough before taking the lock.
+    readable = await service.read(Span(), reading)
     async with service.large_pages:
         return await _page(service, ask, limit, Reading(Consistency.STALE, readable.index))
 
@@ -81,7 +83,10 @@ async def _page(
 
 
 async def get_task(call: Call) -> Reply:
-    """`GET /tasks/{id}`: a task. With `wait`, respond when it ends, or after that many seconds."""
+    """`GET /tasks/{id}`: return a task.
+
+    With `wait`, respond when the task has ended or after `wait` seconds, whichever comes first.
+    """
     wait_seconds, reading = queries.task_reading(call.query)
     task_id = call.path_id("task_unknown")
     answered = await _task_when_ended(call, task_id, wait_seconds, reading)
@@ -105,7 +110,10 @@ async def list_events(call: Call) -> Reply:
 
 
 async def cancel(call: Call) -> Reply:
-    """`DELETE /tasks/{id}`: a waiting task ends at once, a running one when its worker stops it."""
+    """`DELETE /tasks/{id}`: cancel a task.
+
+    A waiting task ends at once. A running task ends when its worker has stopped it.
+    """
     return await moved(call, Cancel(call.path_id("task_unknown")))
 
 
@@ -116,7 +124,10 @@ async def retry(call: Call) -> Reply:
 
 
 async def complete(call: Call) -> Reply:
-    """`POST /tasks/{id}/complete`: store the result; a repeated request returns the stored one."""
+    """`POST /tasks/{id}/complete`: store the task's result.
+
+    If the request is repeated, the response contains the result that was stored the first time.
+    """
     queries.nothing(call.query)
     task_id = call.path_id("task_unknown")
     command = await call.parse(
@@ -241,7 +252,11 @@ async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply:
 
 @_traced
 async def submit(call: Call) -> Reply:
-    """`POST /tasks`: 201, or 200 if this id or key was submitted before with the same body."""
+    """`POST /tasks`: submit a task.
+
+    The status is 201 for a new task. It is 200 if the same body was already submitted with this id
+    or idempotency key.
+    """
     queries.nothing(call.query)
     headers, defaults, rules = call.headers, call.service.defaults, call.service.rules
     new = await call.parse(
@@ -257,7 +272,7 @@ async def submit(call: Call) -> Reply:
 async def submitted_reply(
     call: Call, submitted: SubmittedTask, index: int, headers: dict[str, str]
 ) -> Reply:
-    """The response to the submission of one task, which the log has at *index*."""
+    """Build the response to the submission of one task. *index* is the submission's log index."""
     task_id, status = submitted.task_id, submitted.status or GONE
     headers = {**headers, "Location": f"/tasks/{task_id}"}
     answer: dict[str, object]
@@ -306,7 +321,7 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
 
 
 def _as_known(tasks: Iterable[NewTask], known: Iterable[TaskView | None]) -> tuple[NewTask, ...]:
-    """The tasks. If a task was submitted before, its data keeps the first encoding.
+    """Return *tasks*, giving each resubmitted task the payload bytes of its first submission.
 
     The state machine compares bytes, but JSON and msgpack write the same data differently. So a
     task gets the bytes of an earlier task that has the same id and equal data. The earlier task can

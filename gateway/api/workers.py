@@ -58,7 +58,10 @@ async def register(call: Call) -> Reply:
 
 
 async def lease(call: Call) -> Reply:
-    """`POST /workers/{id}/lease`: lease tasks. Wait if there are none; the list can be empty."""
+    """`POST /workers/{id}/lease`: lease tasks.
+
+    If no task is available, wait for one. If the wait times out, return an empty list.
+    """
     queries.nothing(call.query)
     worker_id = call.path_id("worker_unknown")
     wanted = await call.parse(lambda body: requests.wanted(body.value), empty={})
@@ -72,7 +75,10 @@ async def lease(call: Call) -> Reply:
 
 
 async def heartbeat(call: Call) -> Reply:
-    """`POST /workers/{id}/heartbeat`: renew session and leases; returns which tasks to stop."""
+    """`POST /workers/{id}/heartbeat`: renew the worker's session and leases.
+
+    The response tells the worker which tasks to stop.
+    """
     queries.nothing(call.query)
     worker_id = call.path_id("worker_unknown")
     node, rules = call.service.node_id, call.service.rules
@@ -87,7 +93,7 @@ async def heartbeat(call: Call) -> Reply:
 
 
 async def complete_batch(call: Call) -> Reply:
-    """Store the results of several tasks. Only the WebSocket has this call."""
+    """Store the results of several tasks. This call is available only over the WebSocket."""
     queries.nothing(call.query)
     command = await call.parse(_batch)
     await call.service.check_rules(BATCHES_FROM, "complete_batch")

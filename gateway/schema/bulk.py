@@ -1,7 +1,8 @@
 """Decode batch bodies: an object with a list of tasks, or one task per line (NDJSON).
 
-The number of values is limited as well as the size: sixteen million empty lists fit into 16 MiB,
-but decoding them would take a gigabyte of memory and block the event loop.
+Besides the size of a body, the number of values in it is limited. The size limit alone is not
+enough: sixteen million empty lists fit into 16 MiB, but decoding them would take a gigabyte of
+memory and block the event loop.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ _QUOTES_MAX = 2 * VALUES_MAX  # Each string has two quotes.
 def decode_bulk(content: bytes, media: str, member: str) -> object:
     """Decode untrusted *content*. NDJSON becomes an object that lists its tasks in *member*.
 
-    If there are too many lines, decoding stops one line after the limit. That is enough for the
-    caller to refuse the batch.
+    If there are too many lines, only one line more than the limit is decoded. The extra line lets
+    the caller see that the batch is too long.
 
     Raises:
         Undecodable: *content* is not valid in its format.
@@ -43,7 +44,9 @@ def decode_bulk(content: bytes, media: str, member: str) -> object:
 
 
 def refuse_too_many_packed(content: bytes) -> None:
-    """Check the number of values in msgpack. Invalid msgpack passes: decoding it will fail.
+    """Refuse msgpack *content* that contains too many values.
+
+    Invalid msgpack is not reported here, because decoding it will fail later.
 
     Raises:
         Problem: 413, there are too many values.

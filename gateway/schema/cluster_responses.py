@@ -122,8 +122,8 @@ _LOG_ENTRY: Mapping[str, Schema] = {
     "wall_time": or_null(TIME),
     "commit_seconds": {
         **or_null(SECONDS),
-        "description": "How long a majority took to store the entry. Only the leader that appended "
-        "the entry knows this, for its last 10,000 entries; otherwise null.",
+        "description": "How long a majority took to store the entry. Null unless this node "
+        "appended the entry as leader. A leader keeps this value for its last 10,000 entries.",
     },
     "commands": list_of({"type": "object"}),
 }

@@ -38,13 +38,13 @@ class Invalid(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Check(Generic[T_co]):
-    """The rule for one value: as code that reads it, and as JSON Schema (2020-12) for clients."""
+    """The rule for one value: a validating function, and a JSON Schema (2020-12) for clients."""
 
     read: Callable[[object], T_co]
     schema: Schema
 
     def __call__(self, value: object) -> T_co:
-        """The value that the state machine gets for *value*.
+        """Validate *value*, and convert it to the form that the state machine needs.
 
         Raises:
             Invalid: *value* breaks the rule.
@@ -73,7 +73,7 @@ def text(*, characters_max: int, characters_min: int = 1) -> Check[str]:
 
 
 def name(*, characters_max: int = 128) -> Check[str]:
-    """A name that fits into a path: a letter or digit, then letters, digits and . _ : -"""
+    """A name that is safe in a URL path: a letter or digit, then letters, digits and . _ : -"""
     written = rf"[A-Za-z0-9][A-Za-z0-9._:-]{{0,{characters_max - 1}}}"
     pattern = re.compile(written)
 
@@ -102,7 +102,7 @@ def integer(least: int, most: int) -> Check[int]:
 
 
 def thousandths(least: float, most: float) -> Check[int]:
-    """A number within the limits, as integer thousandths; seconds become milliseconds."""
+    """A number within the limits, times 1,000 and rounded, so that seconds become milliseconds."""
 
     def read(value: object) -> int:
         if (
@@ -120,7 +120,7 @@ wait_seconds = thousandths(0, 1e12)  # `requests.py` caps the wait at one minute
 
 
 def one_of(choices: Mapping[str, T]) -> Check[T]:
-    """One of the words in *choices*, converted to its value."""
+    """A string that is a key of *choices*. The check returns the value for that key."""
 
     def read(value: object) -> T:
         if isinstance(value, str) and value in choices:

@@ -17,7 +17,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 D = TypeVar("D")
 
-_NAME_SHOWN_MAX = 64  # Unknown names are quoted up to this length.
+_NAME_SHOWN_MAX = 64  # Error messages truncate unknown field names to this length.
 
 
 class Field(Generic[T_co]):
@@ -58,11 +58,11 @@ class Shape:
         only_with: Mapping[str, str] = MappingProxyType({}),
         rule: Schema | None = None,
     ) -> None:
-        """*unserved* are names that the public API reserves and this version refuses.
+        """*unserved* are field names that the API reserves but this version does not support.
 
         At most one of the fields *never_together* may be given. *only_with* maps a field to the
-        field that must be given with it. *rule* describes combinations of fields that the caller
-        checks.
+        field that must be given with it. *rule* is extra JSON Schema for other constraints between
+        fields. It only documents them, so the caller must check them.
         """
         self.name = name
         self.fields = fields
@@ -99,7 +99,7 @@ class Shape:
         return {"$ref": f"#/components/schemas/{self.name}"}
 
     def read(self, value: object) -> Members:
-        """Read *value*. Errors are collected: `close` or `end` raises them."""
+        """Read *value*. Errors are not raised until `close` or `end` is called on the result."""
         members = Members()
         if type(value) is not dict and not isinstance(value, Mapping):  # `isinstance` is slow.
             members.refuse("", f"{self.what} must be an object")
@@ -160,12 +160,15 @@ class Members:
         self.errors: list[tuple[str, str]] = []
 
     def __getitem__(self, field: Field[T]) -> T:
-        """The field's value. If it was omitted: its default, or None without a default."""
+        """The field's value. An omitted field gives its default, or None if it has no default."""
         value: T = self.values.get(field.name, field.standard)
         return value
 
     def get(self, field: Field[T], default: D) -> T | D:
-        """The field's value, or *default* if it was omitted. A null counts as a value."""
+        """The field's value, or *default* if it was omitted.
+
+        A field that is explicitly null counts as given, so *default* does not apply to it.
+        """
         value: T | D = self.values.get(field.name, default)
         return value
 

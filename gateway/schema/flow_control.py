@@ -87,9 +87,9 @@ QUEUE_SETTINGS = Shape(
 )
 
 CONCURRENCY = Field(
-    "concurrency", _check_maximum, "How many units all running tasks together may use."
+    "concurrency", _check_maximum, "Total units of this limit that running tasks may use."
 )
-LIMIT_RATE = Field("rate", _check_rate(), "How many units tasks may use in a period.")
+LIMIT_RATE = Field("rate", _check_rate(), "Units of this limit that tasks may use in each period.")
 PER = Field(
     "per",
     field_types.or_null(field_types.one_of({"tenant": True})),

@@ -1,7 +1,7 @@
-"""Positions of events as clients get them: opaque text, the same on every node of a cluster.
+"""Event positions for clients: opaque strings that are the same on every node of a cluster.
 
-The format has a version, so that it can be extended. A position contains a mark that identifies its
-cluster, so that a reader cannot resume in the middle of another cluster's events.
+The format has a version, so that it can be extended. A position contains a prefix of the cluster's
+id, called the mark. A node can therefore refuse a position that comes from another cluster.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Place(NamedTuple):
     position: Position
 
     def is_of(self, mark: str) -> bool:
-        """Whether this position belongs to the cluster with *mark*; `START` belongs to all."""
+        """Whether this position is from the cluster with *mark*. `START` is always accepted."""
         return self.mark == mark or self.position == START
 
 

@@ -12,7 +12,10 @@ _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,9}(?:\.\d{1,9})?)", re.IGNO
 
 
 def preferring_wait(extras: Mapping[str, object], seconds: float) -> Mapping[str, object]:
-    """Add the preference `wait=SECONDS` to *extras*, unless the node would time out by then."""
+    """Add the preference `wait=SECONDS` to the call options *extras*.
+
+    Nothing is added if the node's own timeout is at most *seconds* anyway.
+    """
     if seconds >= PROPOSE_TIMEOUT_SECONDS:
         return extras
     preferences = [extras["prefer"]] if "prefer" in extras else []
@@ -20,6 +23,9 @@ def preferring_wait(extras: Mapping[str, object], seconds: float) -> Mapping[str
 
 
 def preferred_wait(preferences: str) -> float | None:
-    """Return how many seconds the client wants to wait. RFC 7240 itself allows only integers."""
+    """Return how many seconds the client wants to wait.
+
+    Fractions are accepted, although RFC 7240 allows only integers.
+    """
     found = _WAIT.search(preferences)
     return None if found is None else float(found[1])

@@ -64,7 +64,7 @@ KINDS: Mapping[str, Kind] = {
     "idempotency_conflict": Kind(409, "The idempotency key was used with a different body"),
     "operation_conflict": Kind(409, "The id is in use by another operation"),
     "change_refused": Kind(409, "Cluster change rejected"),
-    "upgrade_pending": Kind(409, "The cluster still uses the rules of an earlier version"),
+    "upgrade_pending": Kind(409, "The cluster has not been upgraded yet"),
     "offer_superseded": Kind(409, "The worker has made a newer offer"),
     "worker_lost": Kind(410, "The worker's session has ended"),
     "events_gone": Kind(410, "The events after this position are not available"),
@@ -174,7 +174,10 @@ def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
 
 
 def of_error(error: QuorateError) -> Problem:
-    """A replica's error as a problem; its code says whether the command may have been executed."""
+    """Convert a replica's error to a `Problem`.
+
+    The problem's code tells the client whether the command may have been executed.
+    """
     if isinstance(error, Overloaded):
         return Problem("overloaded", str(error))
     if isinstance(error, NotCommitted):
@@ -232,5 +235,5 @@ def _unexpected() -> Problem:
 
 
 def _code_of(refusal: Refusal) -> str:
-    # A test checks that the table has every refusal of the state machine.
+    # A test checks that `KINDS` has an entry for every refusal of the state machine.
     return str(refusal)

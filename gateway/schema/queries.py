@@ -147,7 +147,7 @@ class LogPage(NamedTuple):
 
 
 def log_page(query: Mapping[str, object]) -> LogPage:
-    """Which part of the log is requested, and whether with events."""
+    """Parse the query parameters for reading the log: the range, and whether to include events."""
     members = _read(LOG_PAGE, query)
     return LogPage(
         members.get(FROM_INDEX, None),

@@ -1,7 +1,7 @@
 """The fields of request bodies, with their limits, defaults and descriptions.
 
-`requests.py` reads bodies by these shapes, and `/openapi.json` is generated from them. Workers'
-requests are in `worker_bodies.py`.
+`requests.py` validates bodies against the `Shape` objects defined here, and `/openapi.json` is
+generated from the same objects. Workers' requests are in `worker_bodies.py`.
 """
 
 from __future__ import annotations
@@ -104,7 +104,8 @@ RUN_AT = Field(
 MAX_ATTEMPTS = Field(
     "max_attempts",
     check_attempts,
-    "Number of attempts before the task fails; by default 4, or `MAX_RETRIES` + 1 if it is set.",
+    "Number of attempts before the task fails; 4 by default. If the node's environment sets "
+    "`MAX_RETRIES`, the default is that value plus 1.",
 )
 BACKOFF = Field("backoff", BACKOFF_MEMBERS.nested(), "Delays between attempts.")
 TIMEOUT = Field("timeout", _check_some_seconds, "Time limit for one attempt, in seconds.")
@@ -117,7 +118,7 @@ REQUIRES = Field("requires", check_tags, "Tags that the worker must have.", defa
 META = Field(
     "meta",
     field_types.string_map(entries_max=64, name_characters_max=256, characters_max=1_024),
-    "Your own strings, stored with the task and sent to its worker.",
+    "Your own key-value pairs of strings, stored with the task and sent to its worker.",
     default={},
 )
 IDEMPOTENCY_KEY = Field(
@@ -129,8 +130,9 @@ IDEMPOTENCY_KEY = Field(
 ARGUMENT = Field(
     "argument",
     field_types.text(characters_max=255),
-    "Name of the handler's parameter that gets `data`. With `*`, `data` is an object with a member "
-    "for each parameter. If omitted, the handler's signature decides.",
+    "Name of the handler's parameter that gets `data`. If the value is `*`, `data` must be an "
+    "object that maps parameter names to values. If omitted, the handler's signature determines "
+    "how `data` is passed.",
 )
 
 # Flow control.
@@ -179,21 +181,23 @@ KEY_ON_FAILURE = Field(
 TENANT = Field(
     "tenant",
     check_tenant,
-    "The tenant that the task belongs to, for example a customer. The tenants of a queue take "
-    "turns.",
+    "The tenant that the task belongs to, for example a customer. A queue starts its tenants' "
+    "tasks in rotation.",
 )
 LIMITS = Field(
     "limits",
     _check_limits(),
-    "The limits that apply to the task, by name, and how many units of each it uses while it runs.",
+    "Maps the name of each limit that applies to the task to the number of units that the task "
+    "uses while it runs.",
     default={},
 )
 UNIQUE = Field(
     "unique",
     _check_unique(),
-    "Submit no task if an equal task is `waiting` or `unfinished`, or was submitted within this "
-    "number of seconds. The response then shows the earlier task. Tasks are equal if they have "
-    "the same type, queue and data.",
+    "Skip the submission if an equal task exists. The value says which tasks count: `waiting` "
+    "ones, `unfinished` ones, or those submitted within the given number of seconds. If the "
+    "submission is skipped, the response shows the existing task. Tasks are equal if they have the "
+    "same type, queue and data.",
 )
 UNIQUE_KEY = Field(
     "unique_key",

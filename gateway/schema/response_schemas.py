@@ -47,7 +47,8 @@ _EXCEPTION = object_of(
     attributes={"type": "object"},
 )
 
-# The reasons why a pending task does not run. A further reason is `limit:` with a limit's name.
+# The reasons why a pending task does not run. The reason can also be `limit:` followed by the name
+# of a limit.
 WAITING_FOR = ("paused", "worker", "key", "queue", "tenant", "rate", "free_worker", "slot")
 _TASK_MEMBERS: Mapping[str, Schema] = {
     "id": ID,
@@ -142,8 +143,8 @@ FAILURES = Answer(
                 type=TEXT,
                 error={
                     **TEXT,
-                    "description": "First line of the errors, 256 characters at most. If the lines "
-                    "differ, `…` replaces quoted text and words with digits.",
+                    "description": "First line of the group's error messages, 256 characters at "
+                    "most. If the lines differ, `…` replaces quoted text and words with digits.",
                 },
                 count=COUNT,
                 first_at=TIME,
@@ -181,7 +182,8 @@ TIMELINE = Answer(
         count=COUNT,
         dropped={
             **COUNT,
-            "description": "Number of events dropped between the first two items of `events`.",
+            "description": "Number of old events that were discarded. They happened between the "
+            "first and the second item of `events`.",
         },
     ),
 )
@@ -277,7 +279,7 @@ LIMIT = Answer(
         per={"enum": ["tenant", None]},
         in_use={
             **COUNT,
-            "description": "How many units running tasks use, added up over all tenants.",
+            "description": "Units of this limit that running tasks use, summed over all tenants.",
         },
     ),
 )

@@ -1,9 +1,9 @@
 """How many records fit into a response.
 
-A message over the receiver's limit would end the connection, and the same message would end it
-again after each reconnect. Sizes are estimated from the stored size of the payloads, without
-encoding them. Encoded payloads can be larger: in the worst case, the four bytes of a JSON number
-such as `1.0,` become nine in msgpack.
+A WebSocket message that exceeds the receiver's size limit would end the connection, and the same
+message would end it again after each reconnect. Sizes are estimated from the stored size of the
+payloads, without encoding them. Encoded payloads can be larger: in the worst case, the four bytes
+of a JSON number such as `1.0,` become nine in msgpack.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Which requests can be repeated safely when the outcome of the first one is unknown.
 
 A request is safe to repeat if the second one changes nothing more and gets the same reply, or a
-refusal that means the same. For example, a second `release` reports a lost lease. Clients and the
-proxy use the same table. Every client imports this module, so it imports nothing large.
+refusal that means the same. For example, a repeated `release` is refused because the lease is gone,
+which is what the caller wanted. Clients and the proxy use the same table. Every client imports this
+module, so it must not import any large modules.
 """
 
 from __future__ import annotations

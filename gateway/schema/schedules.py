@@ -65,7 +65,8 @@ CRON = Field(
 EVERY = Field(
     "every",
     field_types.thousandths(_EVERY_SECONDS_MIN, DELAY_SECONDS_MAX),
-    "Instead of `cron`: seconds between two due times, counted from `starts_at`, or from 1970.",
+    "Interval between runs in seconds, as an alternative to `cron`. Intervals are counted from "
+    "`starts_at` or, without it, from the Unix epoch.",
 )
 TIMEZONE = Field(
     "timezone", Check(_read_zone, _zone_text.schema), "Time zone of `cron`.", default="UTC"
@@ -128,7 +129,7 @@ RUN = Shape("ScheduleRun", RUN_ID)
 
 
 class Request(NamedTuple):
-    """A schedule to create or replace, or only to compare with the stored one (*is_dry_run*)."""
+    """A request to create or replace a schedule. A dry run only reports what would change."""
 
     command: PutSchedule
     is_dry_run: bool

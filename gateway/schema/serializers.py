@@ -77,7 +77,7 @@ def task(view: TaskView) -> dict[str, object]:
 
 
 def unique(view: Unique | None) -> str | float | None:
-    """The field `unique` of a submission."""
+    """Convert a task's uniqueness setting back to the value of the API field `unique`."""
     if view is None:
         return None
     return number(view.period_ms) if view.among is UniqueAmong.RECENT else view.among.value
@@ -135,7 +135,7 @@ def timeline(view: TaskTimeline, mark: str) -> list[dict[str, object]]:
 
 
 def queue(view: QueueView, now_ms: int, per_second: PerSecond) -> dict[str, object]:
-    """A queue; *now_ms* is the cluster time, from which the age of its tasks is computed.
+    """A queue as clients get it. *now_ms* is the cluster time, used to compute the tasks' age.
 
     *per_second* returns how many tasks of a queue are "submitted" or "completed" per second.
     """
@@ -149,7 +149,7 @@ def queue(view: QueueView, now_ms: int, per_second: PerSecond) -> dict[str, obje
         "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
         "submitted_per_second": per_second(view.name, "submitted"),
         "completed_per_second": per_second(view.name, "completed"),
-        # Clients of the first version read some of the settings here.
+        # The next four fields repeat values from `settings`, because old clients read them here.
         "max_concurrency": settings.max_concurrency,
         "rate_per_second": rate and round(rate.count * 1000 / rate.period_ms, 6),
         "max_length": settings.max_length,

@@ -1,11 +1,11 @@
 """Turn submissions into new tasks. Invalid ones are refused, so they never get into the log.
 
-Most submissions differ only in their id, data and idempotency key. The other fields are checked and
-converted once, and the result is kept as a template.
+Most submissions differ only in their id, data and idempotency key. So the other fields are checked
+and converted only once, and the result is cached as a template for later submissions.
 
 For idempotency keys and unique tasks, the state machine compares only digests. Two bodies have the
-same digest if they are equal after defaults are filled in. Their format and the order of their
-fields do not matter.
+same digest if they are equal after defaults are filled in. The encoding (JSON or msgpack) and the
+order of the fields do not affect the digest.
 """
 
 from __future__ import annotations
@@ -50,7 +50,8 @@ from quorate.gateway.wire.encoding import Format, canonical, encode, pack
 from quorate.gateway.wire.ids import new_id
 
 HEADER = "Idempotency-Key"
-UNQUOTED_FROM = 3  # From this version of the rules on, all nodes remove the quotes around the key.
+# From this state machine version on, all nodes remove the quotes around an `Idempotency-Key`.
+UNQUOTED_FROM = 3
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
 _DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
 
@@ -62,17 +63,17 @@ _WITHOUT = {field.name: ~(1 << place) for place, field in enumerate(worker_bodie
 
 
 class _Template(Struct, frozen=True):
-    """What a submission says about its task, except for the id, data and idempotency key."""
+    """The validated fields of a submission, except for its id, data and idempotency key."""
 
     kind: Kind
     delay_ms: int
     run_at_ms: int | None
     extras: Extras | None
-    unique: Members | None  # If the task must be unique, the fields of its submission.
+    unique: Members | None  # The submission's fields, kept only if it has the `unique` option.
     written_in: Format
 
     def task(self, task_id: str, data: object, key: str | None, trace: str | None) -> NewTask:
-        """The task with these values. The caller must check the size of its payload."""
+        """Build a task from this template. The caller must check the size of the payload."""
         extras = self.extras
         if trace is not None or self.unique is not None:
             unique = None if self.unique is None else _unique_of(self.unique, data)
@@ -82,8 +83,8 @@ class _Template(Struct, frozen=True):
         return new if key is None else _keyed(new, key, data)
 
 
-# The cached templates. The key has the packed fields and all other inputs of a template. The fields
-# are packed because Python would treat `True` and 1 as the same key.
+# The cached templates. The cache key consists of the msgpack-encoded fields and all other inputs of
+# a template. The fields are encoded because a Python dict would treat `True` and 1 as the same key.
 _templates: dict[tuple[bytes, SubmitDefaults, Format, int], _Template] = {}
 
 
@@ -97,7 +98,7 @@ def new_task(
 ) -> NewTask:
     """The task that a submission describes, with defaults filled in.
 
-    *rules* is the version of the state machine's rules in force.
+    *rules* is the state machine version that the cluster currently uses.
 
     Raises:
         Problem: 422 naming each invalid field, or 413 if the data is too large.
@@ -150,7 +151,7 @@ def new_tasks(
 def scheduled_task(
     members: Members, standard: SubmitDefaults, written_in: Format, rules: int, *, where: str
 ) -> NewTask:
-    """The task that the *members* of a schedule describe. *where* is their path in the body."""
+    """Build a schedule's task from the fields in *members*. *where* is their path in the body."""
     template = _template_of(members, standard, written_in, rules)
     new = template.task(new_id(), members[DATA], None, None)
     bounded(new.payload, where + "data")
@@ -158,7 +159,7 @@ def scheduled_task(
 
 
 def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -> bytes:
-    """*payload*, if it is within the size limit.
+    """Return *payload* if it is within the size limit.
 
     Raises:
         Problem: 413 naming the field, its size and the limit.
@@ -169,7 +170,7 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
 
 
 def type_options_of(type_: str, members: Members, standard: SubmitDefaults) -> TypeOptions:
-    """The defaults that a worker gives for submissions of one type."""
+    """Build the default options that a worker registers for tasks of one type."""
     requires = members.get(request_bodies.REQUIRES, None)
     return TypeOptions(
         type_,
@@ -203,7 +204,8 @@ def _read(
 ) -> NewTask | None:
     """Return the task of a submission, or None if the submission is invalid.
 
-    The caller then reads the body with `SUBMISSION`, which reports all errors.
+    If the result is None, the caller gets the list of errors by validating the body with
+    `SUBMISSION`.
     """
     if not isinstance(body, dict) or "data" not in body:
         return None
@@ -258,7 +260,7 @@ def _template_of(
 
 
 def _left_out(members: Members) -> int:
-    """The type options that a submission omits, as the bits of `Kind.left_out`."""
+    """Return the bit mask for `Kind.left_out`: which of the `TYPE_OPTIONS` a submission omits."""
     left_out = _ALL_LEFT_OUT
     for name in members.values:
         left_out &= _WITHOUT.get(name, -1)
@@ -311,7 +313,9 @@ def _keyed(new: NewTask, key: str, data: object) -> NewTask:
     described = [type_, "", *rest]
     body = [data, described, new.delay_ms, new.run_at_ms, extras.meta]
     if extras.key is not None or extras.unique is not None:
-        body += (extras.key, extras.unique)  # Earlier versions make digests without these fields.
+        # Add these fields only if they are set, so that other digests stay equal to those of
+        # earlier versions, which lack the fields.
+        body += (extras.key, extras.unique)
     return new._replace(idempotency=Idempotency(key, _digest(body)))
 
 
@@ -321,7 +325,8 @@ def _unique_of(members: Members, data: object) -> Unique:
     key = members.get(UNIQUE_KEY, None)
     if key is not None:
         return Unique(_digest(key), among, period_ms, in_queue=False)
-    # The state machine compares the queues, because a type's options may choose another queue.
+    # The digest leaves out the queue, because the default options of the task's type may still
+    # change it. The state machine compares the queues itself.
     return Unique(_digest([members[TYPE], data]), among, period_ms)
 
 
@@ -330,9 +335,9 @@ def _digest(value: object) -> bytes:
 
 
 def _check_header(value: str, rules: int) -> str:
-    """Check the header's value: HTTP limits neither its length nor its bytes.
+    """Validate the `Idempotency-Key` header. HTTP itself does not limit its length or content.
 
-    The value may be in quotes, which draft-ietf-httpapi-idempotency-key-header demands.
+    The value may be in quotes, because draft-ietf-httpapi-idempotency-key-header requires them.
     """
     if not value.isprintable():
         raise field_types.refused("must be printable UTF-8 text")

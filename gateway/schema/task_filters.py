@@ -198,7 +198,7 @@ def filter_of(members: Members) -> TaskFilter:
 
 
 def action(body: object, kind: OperationKind) -> Request:
-    """The action that a body describes. Without a status, only failed tasks are retried."""
+    """Parse a bulk action. A retry without a `status` filter applies to failed tasks only."""
     members = ACTIONS[kind].read(body)
     wanted = filter_of(members)
     if members[ALL] and wanted != ANY_TASK:

@@ -49,7 +49,8 @@ def missing_part(written: str) -> str | None:
 def written(unix_ms: int | None) -> str | None:
     """Format *unix_ms* as a UTC timestamp with milliseconds. Return None for None.
 
-    Later times than RFC 3339 allows are capped at the end of the year 9999.
+    Times after the year 9999 are capped at the end of that year, because RFC 3339 cannot express
+    them.
     """
     return None if unix_ms is None else _written(unix_ms)
 
@@ -67,7 +68,7 @@ def as_datetime(written: str | None) -> datetime | None:
 
 
 def of_caller(moment: Moment) -> str:
-    """A caller's time as RFC 3339. Text is passed on unchanged: the gateway checks it.
+    """Format *moment* as RFC 3339. A string is returned unchanged; the gateway validates it.
 
     Raises:
         ValueError: *moment* has no time zone.

@@ -1,6 +1,6 @@
 """The W3C trace context of a submission: the headers `traceparent` and `tracestate`.
 
-Both are stored in one text, with a space between them.
+Both are stored in one string, with a space between them.
 """
 
 from __future__ import annotations

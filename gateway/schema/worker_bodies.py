@@ -1,6 +1,7 @@
-"""The fields of workers' requests: sessions, offers, and reports about attempts.
+"""The fields of workers' requests: sessions, requests for tasks, and reports about attempts.
 
-`requests.py` reads bodies by these shapes, and `/openapi.json` is generated from them.
+`requests.py` validates bodies against the `Shape` objects defined here, and `/openapi.json` is
+generated from the same objects.
 """
 
 from __future__ import annotations
@@ -73,8 +74,8 @@ OPTIONS_OF_TYPE = Shape(
 OPTIONS = Field(
     "options",
     field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000),
-    "Options by task type, used for submissions that omit them. A type that is listed in `types` "
-    "but not here loses its earlier options.",
+    "Default options for each task type. They apply when a submission omits an option. If a type "
+    "is listed in `types` but not here, its previously stored defaults are removed.",
 )
 REGISTRATION = Shape(
     "Registration", WORKER_ID, QUEUES, TYPES, TAGS, SLOTS, NAME, CODE_VERSION, OPTIONS
@@ -99,7 +100,8 @@ LEASE_TOKENS = Field(
 )
 BLOCKED_SLOTS = Field(
     *("blocked_slots", field_types.integer(0, SLOTS_MAX)),
-    "How many slots cannot take tasks, because their handlers do not stop.",
+    "How many slots cannot take tasks, because their handlers keep running after they were "
+    "cancelled or timed out.",
     default=0,
 )
 HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS)
@@ -116,7 +118,7 @@ OFFERED_SLOTS = Field(
     *(
         "slots",
         field_types.integer(0, SLOTS_MAX),
-        "How many tasks the worker runs at once, including those that it holds.",
+        "How many tasks the worker can run at once, including those it has already leased.",
     ),
     is_required=True,
 )
