@@ -1,4 +1,7 @@
-"""The HTTP application. It serves all routes from one replica, and answers 503 without one."""
+"""The HTTP application.
+
+It serves the API from this node's replica. Until the replica is available, the API answers 503.
+"""
 
 from __future__ import annotations
 
@@ -64,9 +67,9 @@ def create_app(
 
     Until `open_app` is called, only `/`, `/livez`, `/docs` and `/openapi.json` work; other routes
     answer 503. *lease_seconds* is the lease length that workers get with their registration. It
-    must equal the replica's setting. *allowed_hosts* are further names that the `Host` header may
-    have, for example because a reverse proxy passes them on. *reports* is the directory
-    with the fault-injection reports that the dashboard lists. *gate* has the tokens of callers.
+    must equal the replica's setting. *allowed_hosts* are additional names to accept in the `Host`
+    header, such as the public name of a reverse proxy. *reports* is the directory with the
+    fault-injection reports that the dashboard lists. *gate* checks the callers' access tokens.
     """
     app = web.Application(middlewares=[_measured, problems_told], client_max_size=BODY_BYTES_MAX)
     state = app[_STATE] = _State(
@@ -98,7 +101,7 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
     """Serve *replica*.
 
     Start the replica before this call, and stop it after the application has ended. *backups*
-    are the node's regular backups, whose age the metrics show.
+    provides the age of the node's latest periodic backup for the metrics.
     """
     state = app[_STATE]
     assert state.service is None, "open_app was called twice"
@@ -133,9 +136,10 @@ _WORDS = "|".join(
 
 
 def _without_words(path: str) -> str:
-    """Exclude words such as `batch` from `{id}` in *path*.
+    """Return *path* with an `{id}` pattern that does not match fixed segments such as `batch`.
 
-    Otherwise the header `Allow` of a 405 response would list the methods of both routes.
+    Otherwise a 405 response for `/tasks/batch` would also list the methods of `/tasks/{id}` in its
+    `Allow` header.
     """
     return path.replace("/tasks/{id}", f"/tasks/{{id:(?!(?:{_WORDS})$)[^{{}}/]+}}")
 

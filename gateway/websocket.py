@@ -32,7 +32,9 @@ ALIVE_SECONDS = 20.0  # Time between two pings; a peer must answer within half o
 STALL_SECONDS = 30.0  # A peer that reads nothing for this long is disconnected.
 BUFFERED_BYTES_MIN = 16 << 10  # Every transport buffers this much before a sender has to wait.
 LEAVE_SECONDS = 8.0  # How long calls in flight may still take when the node stops.
-LINGER_SECONDS = 0.5  # After that, how long the peer has to close. New calls are refused.
+# How long a stopping node waits for the peer to close the connection after the last reply. New
+# calls are refused during this time.
+LINGER_SECONDS = 0.5
 CLOSE_SECONDS = 2.0  # How long the peer may take for the closing handshake.
 REVOKED = "the token was revoked or changed: connect again"
 
@@ -112,7 +114,10 @@ class ServedConnection:
                     _log.error("a connection failed", exc_info=ended)
 
     def _until_revoked(self) -> tuple[asyncio.Task[None], ...]:
-        """A task that ends when the peer's token is no longer valid; none if no token is needed."""
+        """Start an asyncio task that ends when the peer's token is revoked or changed.
+
+        Returns a tuple with that task, or an empty tuple if the node needs no tokens.
+        """
         if self._caller is None:
             return ()
         changed = self._service.gate.until_changed(self._request, self._caller)
@@ -142,12 +147,12 @@ class ServedConnection:
             self._abort()
 
     async def _answer_all(self) -> None:
-        """Wait until every call in flight is answered and the transport has the replies."""
+        """Wait until every call in flight is answered and all replies are written to the socket."""
         await self._calls.answered()
         await self._outbox.flushed()
 
     async def _refuse(self, problem: Problem) -> None:
-        """Close the connection with *problem*, the reason why no more data is accepted."""
+        """Close the connection because its incoming data broke the limit that *problem* names."""
         self._service.measures.problem(problem.code)
         code = WSCloseCode.TRY_AGAIN_LATER
         await self._socket.close(code=code, message=problem.detail.encode(), drain=False)

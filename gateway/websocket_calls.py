@@ -70,7 +70,8 @@ class CallsInFlight:
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[int, asyncio.Task[None]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()  # Cancelled, but not ended yet.
-        self._groups: set[asyncio.Task[None]] = set()  # The tasks that answer several calls.
+        # The asyncio tasks that each handle a group of `submit` calls.
+        self._groups: set[asyncio.Task[None]] = set()
         self.is_leaving = False  # If true, new calls are refused.
         offer = Operation(self._take_offer, ("id",), has_body=True, roles=_WORKERS)
         self._operations = {**OPERATIONS, "offer": offer}
@@ -218,7 +219,10 @@ class CallsInFlight:
             service.measures.calls[name].add(service.now() - started)
 
     async def _take_offer(self, call: Call) -> Reply:
-        """Push tasks to a worker over this connection from now on. HTTP has no such route."""
+        """Push tasks to a worker over this connection from now on.
+
+        This call is available only over the WebSocket.
+        """
         worker_id = call.path_id("worker_unknown")
         offering = await call.parse(lambda body: requests.offering(body.value))
         await self._service.check_worker(worker_id)

@@ -21,7 +21,7 @@ class Caller(NamedTuple):
     """The sender of a request, with the rights of its token."""
 
     name: str
-    roles: frozenset[Role]  # The token's roles, and the roles that these include.
+    roles: frozenset[Role]  # The token's roles, plus implied ones: `operate` implies `read`.
     queues: tuple[str, ...] | None = None  # Patterns of the allowed queues. None allows all.
 
     @property
@@ -51,7 +51,9 @@ class Caller(NamedTuple):
             )
 
     def check_queue(self, queue: str | None) -> None:
-        """Refuse the request unless the token is valid for the queue. None means all queues.
+        """Refuse the request unless the token is valid for the queue.
+
+        If *queue* is None, the token must be valid for all queues.
 
         Raises:
             Problem: 403 naming the token's queues.
@@ -92,7 +94,7 @@ _current: ContextVar[Caller | None] = ContextVar("caller", default=None)
 
 
 def current_caller() -> Caller | None:
-    """The caller of the request that is being answered; None if there are no tokens."""
+    """The caller of the request that is being answered; None if the node needs no tokens."""
     return _current.get()
 
 

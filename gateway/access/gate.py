@@ -1,6 +1,6 @@
 """Authenticates requests, and rejects callers who lack the role that the route requires.
 
-The node that answers a request checks the token. A proxy only passes it on.
+The node that answers a request checks the token. A proxy forwards the token without checking it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Gate:
     ) -> None:
         """Read the tokens in the file *path*.
 
-        *is_exposed* says that other hosts can send requests without a certificate.
+        *is_exposed* is true if other hosts can reach this node and need no client certificate.
 
         Raises:
             ConfigurationError: the file cannot be read, or has an invalid token.
@@ -126,7 +126,7 @@ class Gate:
 
 
 def _unauthorized(headers: Mapping[str, str]) -> Problem:
-    """The error for a request without a valid token. It does not repeat the text of the token."""
+    """The error for a request without a valid token. The message never quotes the token."""
     if "Authorization" not in headers:
         detail = "a token is needed: send it as `Authorization: Bearer TOKEN`, or set QUORATE_TOKEN"
         return Problem("unauthorized", detail, headers={"WWW-Authenticate": _REALM})

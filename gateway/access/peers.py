@@ -1,8 +1,8 @@
-"""How the nodes of a cluster prove to each other over HTTP that they belong to it.
+"""Authenticates HTTP requests between the nodes of a cluster.
 
-A node signs each read request with the cluster's secret, which is never sent. The proof is valid
-only for the same path on the same node. Somebody who sees the proof on the network can only repeat
-the same read request.
+A node signs each read request with the cluster's secret, which is never sent. The signature (called
+the proof) is valid only for one path on one receiving node. An eavesdropper can therefore replay
+that read request, but cannot use the proof for anything else.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Peers:
     def __init__(
         self, node_id: str = "", secret: bytes | None = None, trust: Credentials | None = None
     ) -> None:
-        """*trust* has the files for TLS to the other nodes."""
+        """*trust* names the certificate files for TLS connections to the other nodes."""
         self._node_id = node_id
         self._secret = secret
         self._trust = trust or Credentials()
@@ -47,23 +47,23 @@ class Peers:
         return self._trust.tls
 
     def link_key(self, path: str) -> str:
-        """Return a key that authorizes a link to *path*.
+        """Return a key that can be put in a link, so that the link opens *path* without a token.
 
-        Links need a key because a browser sends no token when it follows one. All nodes with the
-        same secret accept the key.
+        Browsers send no token when they follow a link. All nodes with the same cluster secret
+        accept the key.
         """
         return hmac.digest(
             self._link_secret, _LINK + path.encode("utf-8", "replace"), "sha256"
         ).hex()
 
     def headers(self, node_id: str, target: str) -> dict[str, str]:
-        """The headers for `GET target` on another node."""
+        """Return the headers that authenticate a GET request for *target* to the node *node_id*."""
         if self._secret is None:
             return {}
         return {"Authorization": f"{SCHEME} {_proof(self._secret, node_id, target)}"}
 
     def caller(self, method: str, target: str, proof: str) -> Caller | None:
-        """The caller of a request with this *proof*; None if it is not valid."""
+        """Return the caller `NODE` if *proof* is a valid signature of this request, else None."""
         if self._secret is None or method not in _SAFE_METHODS:
             return None
         expected = _proof(self._secret, self._node_id, target)

@@ -1,4 +1,4 @@
-"""The roles of tokens. Each route names roles, and a caller needs one of them."""
+"""The roles of tokens. A caller needs one of the roles that the requested route lists."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Role(StrEnum):
     SUBMIT = "submit"  # Submit tasks; get or cancel a task by its id.
     WORK = "work"  # Run tasks as a worker.
     OPERATE = "operate"  # Change tasks, queues, schedules, limits and workers.
-    ADMIN = "admin"  # Change the members and the version of the cluster.
+    ADMIN = "admin"  # Add and remove nodes, and upgrade the cluster.
 
 
 Roles = tuple[Role, ...]
@@ -25,5 +25,5 @@ _INCLUDED = {Role.OPERATE: (Role.READ,), Role.ADMIN: ALL}
 
 
 def with_included(roles: Iterable[Role]) -> frozenset[Role]:
-    """Return the given roles, together with the roles that they include."""
+    """Return *roles* plus the roles that they imply: for example, `operate` implies `read`."""
     return frozenset(each for role in roles for each in (role, *_INCLUDED.get(role, ())))

@@ -6,7 +6,7 @@
   token is valid for all queues of the worker.
 - Requests that count or change many tasks must name a queue.
 
-Commands and queries that this module does not know are refused.
+If this module has no rule for a command or query, these callers may not use it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from quorate.gateway.schema.problems import Problem
 
 A = TypeVar("A")
 
-# Commands, grouped by the kind of record that they refer to.
+# Commands, grouped by what they refer to, such as a task or a worker.
 _OF_TASK = (
     *(commands.Cancel, commands.Retry, queue_commands.RemoveDead),
     *(commands.Complete, commands.Fail, commands.Release, commands.Report),
@@ -112,13 +112,13 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
 
 
 async def _find(replica: Replica, query: Query[A | None]) -> A | None:
-    """Find a record. If this node does not have it yet, try again with a linearizable read."""
+    """Run *query* on local state. If it finds nothing, repeat it as a linearizable read."""
     found = (await replica.read(query, consistency=Consistency.STALE)).value
     return found if found is not None else (await replica.read(query)).value
 
 
 def _queue_of(replica: Replica, kind: Kind) -> str:
-    """The queue that a new task gets. The options of the task's type can choose the queue."""
+    """Return the queue of a new task, taking into account the default queue of its type."""
     options = replica.machine.state.type_options
     return options.apply((NewTask("", b"", kind),))[0].kind.queue
 
@@ -190,7 +190,7 @@ def _page(field: str, sees: Callable[[Caller, Any], bool]) -> Callable[[Caller, 
     return show
 
 
-# For each query: the part of the answer that the caller may see.
+# For each query type, a function that removes from the answer what the caller may not see.
 _SHOWN: Mapping[type[Query[Any]], Callable[[Caller, Any], Any]] = {
     queries.GetTask: _one(_sees_task),
     queries.ListTasks: _page("tasks", _sees_task),

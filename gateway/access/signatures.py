@@ -12,7 +12,8 @@ from quorate.gateway.access.callers import Caller
 
 R = TypeVar("R")
 
-# These commands are not signed: they are frequent, and their events already name the worker.
+# Workers' commands do not get the caller's name: they are frequent, and their events already name
+# the worker.
 _OF_WORKERS = (
     *(commands.Register, commands.Offer, commands.Heartbeat, commands.Leave),
     *(commands.Complete, commands.CompleteBatch, commands.Fail, commands.Release, commands.Report),
@@ -20,10 +21,12 @@ _OF_WORKERS = (
 
 
 def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
-    """Add the caller's name to the command. Tasks show it as `submitted_by`, events as `by`.
+    """Add the caller's name to the command.
 
-    If *rules* is older than `SIGNED_FROM`, only submissions get the name, because old nodes cannot
-    read a `Signed` command.
+    The name appears in the `submitted_by` field of tasks and in the `by` field of events.
+
+    *rules* is the state machine version that the cluster uses. If it is below `SIGNED_FROM`, only
+    submissions get the name, because old nodes cannot read a `Signed` command.
     """
     if isinstance(command, (Submit, SubmitEach)):
         return cast("Command[R]", _signed_tasks(command, caller.name))

@@ -15,7 +15,7 @@ class TlsFiles(NamedTuple):
 
     certificate: Path  # The file also contains any intermediate certificates.
     key: Path
-    # If given, clients need a certificate from this authority.
+    # If given, clients must present a certificate issued by this certificate authority.
     client_authority: Path | None = None
 
 
@@ -28,7 +28,8 @@ class ServerTls(ssl.SSLContext):
         """Read the files.
 
         Raises:
-            ConfigurationError: a file cannot be used. The message names the option for this file.
+            ConfigurationError: a file cannot be used. The message names the file's command-line
+                option.
         """
         self = super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
         paths = tuple(path for path in files if path is not None)

@@ -1,7 +1,8 @@
-"""Tokens: how they are created, and how the file of `--tokens-file` describes them.
+"""Creates access tokens, and reads and formats their entries in the `--tokens-file`.
 
-The file contains only digests of the tokens, so nobody who reads it can use a token. Messages never
-repeat a digest, because somebody may have put the token itself where the digest belongs.
+The file contains only digests of the tokens, so nobody who reads it can use a token. Error messages
+never quote a digest, because somebody may have pasted the secret token into the digest field by
+mistake.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _check_name = field_types.name()
 
 
 class Token(NamedTuple):
-    """A token as the file describes it."""
+    """One entry of the tokens file."""
 
     name: str  # Several tokens may have the same name, for example while one replaces the other.
     digest: bytes
@@ -57,10 +58,10 @@ def digest_of(token: str) -> bytes:
 
 
 class KnownTokens:
-    """Finds a token by the text that a client sent.
+    """Finds the entry in the tokens file for the token that a client sent.
 
-    Tokens are looked up by a digest with a random key, so the duration of a lookup reveals nothing
-    about the known tokens.
+    The lookup table is indexed by a hash that uses a random secret key. The duration of a lookup
+    therefore reveals nothing about the stored tokens.
     """
 
     def __init__(self, tokens: Iterable[Token] = ()) -> None:
@@ -76,7 +77,7 @@ class KnownTokens:
 
 
 def described(token: Token) -> str:
-    """The lines that describe a token in the file."""
+    """Format *token* as an entry of the tokens file."""
     lines = ["[[token]]", f'name = "{token.name}"', f'sha256 = "{token.digest.hex()}"']
     lines.append(f"roles = {_listed(token.roles)}")
     if token.queues is not None:
@@ -85,7 +86,7 @@ def described(token: Token) -> str:
 
 
 def read(text: str) -> tuple[Token, ...]:
-    """The tokens in the text of a file.
+    """Parse the content of a tokens file.
 
     Raises:
         ConfigurationError: the text is not TOML, or contains something other than valid tokens.

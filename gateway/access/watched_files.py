@@ -1,6 +1,6 @@
 """Loads a value from files, and loads it again when one of the files changes.
 
-If the new content is not usable, the former value stays, and the log says why.
+If the new content cannot be loaded, the previous value stays in use and the error is logged.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ class WatchedFiles(Generic[T]):
         """Read the files.
 
         Raises:
-            ConfigurationError: *load* raised it.
+            ConfigurationError: *load* could not load the files.
         """
         self._option = option
         self._paths = tuple(paths)
         self._load = load
-        # Record the state of the files first, so that a change while they are read is noticed
-        # later.
+        # Record the state of the files before reading them. If a file changes while it is being
+        # read, the next check then notices the change.
         self._state = self._look()
         self.value = load()
         self._listeners: list[Callable[[], None]] = []

@@ -1,9 +1,10 @@
-"""Long polls: a worker waits for tasks over plain HTTP, and loses none if it disconnects.
+"""Long polls: a worker waits for tasks over plain HTTP, and no task is lost if it disconnects.
 
-A poll is an offer (the command `Offer`, which says how many tasks the worker accepts) with its own
-epoch. It ends with two commands in one batch. The first repeats the offer: its reply has exactly
-the tasks leased under the poll. The second is an empty offer with the next epoch, which closes the
-poll. No task can be leased between the two.
+A poll starts with the command `Offer`, which says how many tasks the worker accepts. Each poll's
+offer has its own epoch, a sequence number that orders a worker's offers. The poll ends with two
+commands in one batch. The first command repeats the offer, and its reply lists exactly the tasks
+that were leased during the poll. The second command closes the poll by offering zero slots with the
+next epoch. No task can be leased between the two commands.
 
 While a client waits, its open connection shows that the worker is alive, so the node sends
 heartbeats for the worker.
@@ -38,25 +39,27 @@ from quorate.gateway.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
 
-SIGNS_OF_LIFE_FROM = 3  # From this rules version on, a heartbeat need not list the leases.
-# The node remembers each worker's newest request, so that a repetition gets the same answer. It
-# does so for at most this many workers.
+SIGNS_OF_LIFE_FROM = 3  # From this state machine version on, a heartbeat need not list the leases.
+# The node remembers each worker's latest request, so that a retry of the request gets the same
+# answer. This is the maximum number of workers that it remembers.
 REMEMBERED_MAX = 10_000
-_DRAWN_BITS = 15  # Random bits: two nodes may begin polls of one worker at the same log index.
+# The number of random bits in an epoch. They keep the epochs distinct if two nodes start polls for
+# the same worker at the same log index.
+_DRAWN_BITS = 15
 
 
 Given = Committed[tuple[Lease, ...]]
 
 
 class Poll(NamedTuple):
-    """One poll: its worker, its epoch and the number of tasks."""
+    """One poll: its worker, its epoch and the maximum number of tasks to lease."""
 
     worker_id: str
-    epoch: int  # Even; an offer with the next odd number closes the poll.
+    epoch: int  # Always even. An offer with `epoch + 1` closes the poll.
     slots: int
 
     def offer(self) -> Offer:
-        """The poll's offer. Repeating it returns the same leases and adds none."""
+        """The `Offer` command that opens the poll. Repeating it only returns the poll's leases."""
         return Offer(self.worker_id, self.epoch, self.slots, is_standing=False)
 
     def withdrawal(self) -> Offer:
@@ -65,7 +68,7 @@ class Poll(NamedTuple):
 
 
 class Known(NamedTuple):
-    """A worker's newest request, kept so that a repetition gets the same answer."""
+    """A worker's latest request, kept so that a retry of the request gets the same answer."""
 
     request_id: str | None
     poll: Poll
@@ -84,11 +87,14 @@ class Polls:
         self._returning: set[asyncio.Task[None]] = set()
 
     async def lease(self, worker_id: str, wanted: Wanted) -> Given:
-        """Lease tasks to the worker. Waits if there are none, and returns none if the time is up.
+        """Lease tasks to the worker.
+
+        If no task is available, wait for one. If the wait times out, return no leases.
 
         Raises:
             Problem: there is no such worker, or its session has ended.
-            QuorateError: see `Replica.propose`; a repeat with the same request id gets the leases.
+            QuorateError: see `Replica.propose`. If tasks were leased despite the error, a retry
+                with the same request id returns their leases.
         """
         until = asyncio.get_running_loop().time() + wanted.wait_seconds
         is_repeat = self._end_repeated(worker_id, wanted.request_id)
@@ -134,7 +140,8 @@ class Polls:
                     return offered
                 if not offered.reply:
                     await self._wait(poll.worker_id, bell, until)
-            # `_give_back` needs this task: closing the poll a second time would return no leases.
+            # Keep the asyncio task that closes the poll. If this request is cancelled, `_give_back`
+            # needs its result, because closing the poll a second time would return no leases.
             closing = asyncio.create_task(self._close(poll))
             return await asyncio.shield(closing)
         except asyncio.CancelledError:
@@ -182,11 +189,11 @@ class Polls:
         return (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
 
     async def _answered_before(self, worker_id: str, request_id: str | None) -> Given | None:
-        """The valid leases of an earlier request with this id; None if there are none."""
+        """Return the leases of an earlier request with this id that are still valid, or None."""
         known = self._remembered.get(worker_id)
         if known is None or request_id is None or known.request_id != request_id:
             return None
-        if known.tokens is None:  # The request got no response, but may have leases.
+        if known.tokens is None:  # The earlier request was not answered, but may have leased tasks.
             closed = await self._close(known.poll)
             return closed if closed.reply else None
         answered = await self._replica.read(WorkerLeases(worker_id))
@@ -194,7 +201,7 @@ class Polls:
         return Committed(leases, answered.index, answered.term) if leases else None
 
     async def _unseen(self, worker_id: str, wanted: Wanted) -> Given | None:
-        """Return the worker's leases that its request does not list, or None if it lists all."""
+        """Return the leases that the worker has but did not list in its request, or None."""
         heartbeat = Heartbeat(worker_id, wanted.lease_tokens or (), self._replica.node_id)
         renewed = accepted(await self._replica.propose(heartbeat))
         answered = await self._replica.read(
@@ -223,7 +230,10 @@ class Polls:
             self._remembered.popitem(last=False)
 
     def _end_repeated(self, worker_id: str, request_id: str | None) -> bool:
-        """If an earlier copy of this request still waits, end it: its client has disconnected."""
+        """End a waiting poll with the same request id. Returns whether there was one.
+
+        A client repeats a request only after it has disconnected, so nobody waits for that poll.
+        """
         running_id, bell = self._running.get(worker_id, (None, None))
         if bell is None or request_id is None or running_id != request_id:
             return False
@@ -251,7 +261,8 @@ class Polls:
     async def _release_all(self, worker_id: str, leases: Iterable[Lease]) -> None:
         """Release leases that the worker will not get.
 
-        If this fails, they expire, because no heartbeat of the worker names them.
+        If releasing fails, the leases expire anyway, because the worker's heartbeats do not list
+        them.
         """
         try:
             releases = (Release(lease.task_id, lease.token) for lease in leases)

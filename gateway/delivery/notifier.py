@@ -1,8 +1,9 @@
 """Notify callers that wait for a task or worker.
 
 The replica passes its events to `Watching`, which serves all callers. Each caller waits on a
-`Bell`, and reads the state again when the bell rings. A needless ring therefore costs only one
-read. If this node has skipped events, all bells ring.
+`Bell`, a wake-up signal similar to `asyncio.Event`. When the bell rings, the caller reads the state
+again, so a spurious wake-up costs only one read. If this node has skipped events, all callers are
+woken.
 """
 
 from __future__ import annotations
@@ -28,25 +29,27 @@ _FINAL = frozenset(status.value for status in TaskStatus if status.is_final)
 
 
 class Bell:
-    """Rings when the event that its owner waits for may have happened."""
+    """A wake-up signal. It "rings" when the event that a caller waits for may have happened."""
 
     def __init__(self, hears: Callable[[Event], bool]) -> None:
         self._hears = hears
         self._rung = asyncio.Event()
-        self.index = 0  # Log index of the newest matching event: read a state at least as new.
+        # Log index of the newest matching event. The woken caller must read a state that includes
+        # it.
+        self.index = 0
 
     def hear(self, event: Event) -> None:
-        """Ring if *event* is one that the owner waits for."""
+        """Wake the caller if it is waiting for an event like *event*."""
         if self._hears(event):
             self.index = event.index
             self._rung.set()
 
     def ring(self) -> None:
-        """Ring without an event."""
+        """Wake the caller unconditionally."""
         self._rung.set()
 
     async def wait(self, until: float) -> bool:
-        """Wait until it rings, or until the loop time *until*. Returns whether it rang."""
+        """Wait for a wake-up until the event loop time *until*. Returns False on timeout."""
         try:
             async with asyncio.timeout_at(until):
                 await self._rung.wait()
@@ -57,13 +60,13 @@ class Bell:
 
 
 class Listener(Protocol):
-    """Receives the events of one task or worker: a bell, or a worker's session."""
+    """Receives the events of one task or worker. `Bell` and `worker_push.Pushing` implement it."""
 
     def hear(self, event: Event) -> None:
         """Handle an event."""
 
     def ring(self) -> None:
-        """Check the state: events were missed, or the node is stopping."""
+        """Read the state again, because events were missed or the node is stopping."""
 
 
 class Watching:
@@ -75,7 +78,8 @@ class Watching:
         self._is_closed = False
         self.told = Counter(dict.fromkeys(EVENT_KINDS, 0))  # The number of events of each kind.
         self.flows: Counter[tuple[str | None, str]] = Counter()  # Event counts by queue and kind.
-        self._counted_after = float("inf")  # Entries replayed after a start do not count.
+        # Events up to this log index are not counted, because they are replayed after a restart.
+        self._counted_after = float("inf")
 
     async def run(self, replica: Replica) -> None:
         """Receive the events of *replica* until cancelled."""
@@ -122,31 +126,31 @@ class Watching:
         return taken
 
     def count_after(self, index: int) -> None:
-        """Count only the events of log entries after *index* in `told`."""
+        """Make the event counters ignore the log entries up to and including *index*."""
         self._counted_after = index
 
     def close(self) -> None:
-        """Ring all current and future bells, because the node is stopping."""
+        """Wake all current and future waiters, because the node is stopping."""
         self._is_closed = True
         self.missed()
 
     @contextmanager
     def task_ending(self, task_id: str) -> Iterator[Bell]:
-        """Yield a bell that rings when the task ends or is removed."""
+        """Yield a `Bell` that rings when the task ends or is removed."""
         bell = Bell(_is_ending)
         with self._listening(self._by_task, task_id, bell):
             yield bell
 
     @contextmanager
     def worker_leasing(self, worker_id: str) -> Iterator[Bell]:
-        """Yield a bell that rings when the worker gets a lease or its session changes."""
+        """Yield a `Bell` that rings when the worker gets a lease or its session changes."""
         bell = Bell(_is_leasing)
         with self._listening(self._by_worker, worker_id, bell):
             yield bell
 
     @contextmanager
     def telling(self, worker_id: str, listener: Listener) -> Iterator[None]:
-        """Pass *listener* the events of the worker and of its tasks, until the context ends."""
+        """Send the events of the worker and of its tasks to *listener* until the context ends."""
         with self._listening(self._by_worker, worker_id, listener):
             yield
 

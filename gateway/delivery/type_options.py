@@ -1,7 +1,7 @@
-"""Store the options of task types that workers register.
+"""Store the default options that workers register for their task types.
 
-The state machine accepts these options from version 3 of its rules on. In an upgraded cluster that
-still uses earlier rules, the options wait here until the rules are upgraded too.
+These options need state machine version 3. If the cluster still uses an earlier version, the
+options are kept in memory here and proposed after the cluster upgrade.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ class StatedOptions:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._waiting: dict[tuple[str, ...], SetTypeOptions] = {}  # Commands by their task types.
-        self._task: asyncio.Task[None] | None = None  # Waits for new rules.
+        # Commands that wait for the upgrade, keyed by their task types.
+        self._waiting: dict[tuple[str, ...], SetTypeOptions] = {}
+        self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     async def state(self, command: SetTypeOptions) -> None:
-        """Store the options, now or once the rules allow it.
+        """Store the options, either now or once the cluster has been upgraded.
 
         Raises:
             QuorateError: see `Replica.propose`; storing the same options again is safe.
@@ -45,7 +46,7 @@ class StatedOptions:
             self._task = asyncio.create_task(self._store_later())
 
     async def close(self) -> None:
-        """Stop waiting for the rules."""
+        """Stop waiting for the cluster upgrade."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)

@@ -1,16 +1,18 @@
-"""Push tasks to workers over `/connect`, and order them to stop a task or to drain.
+"""Push tasks to workers over `/connect`, and tell workers when to stop a task or to drain.
 
-A session sends its worker the difference between the state and what the worker knows: new leases,
-lost leases, and runs to cancel. So a worker that reconnects after its node failed gets the tasks
-that were leased to it meanwhile.
+A session tracks which leases its worker knows about, and sends whatever differs in the replicated
+state: new leases, lost leases, and tasks to cancel. So if a worker reconnects after its node has
+failed, it gets the tasks that were leased to it in the meantime.
 
-Events tell a session that leases were made or ended; the leases are read from this node's state.
-After missed events, or when the worker lists its leases again, all its leases are compared with the
-state.
+Events tell a session that leases were granted or have ended. The session then reads the new leases
+from this node's state. If events were missed, or if the worker sends its list of leases again, the
+session compares all of the worker's leases with the state.
 
-The epoch that a worker sends is doubled, so it is even. When the worker's connection ends, an empty
-offer with the next odd epoch withdraws the worker's offer. The withdrawal has no effect if the
-worker has made a new offer meanwhile, through any node.
+A worker asks for tasks with an offer, which states its number of slots and has a sequence number
+(the epoch). The gateway doubles the epoch, which leaves the odd numbers free for withdrawals. When
+the worker's connection ends, the gateway withdraws the offer by offering zero slots with the next
+odd epoch. If the worker has meanwhile made a new offer through any node, the withdrawal has no
+effect.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LO
 
 
 class Pushing:
-    """What one worker knows, and what is still to be sent to it."""
+    """Tracks which leases one worker knows about, and pushes changes to that worker."""
 
     def __init__(self, replica: Replica, worker_id: str, outbox: Outbox) -> None:
         self._machine = replica.machine
@@ -59,7 +61,7 @@ class Pushing:
         self._woken = asyncio.Event()
         self._known: dict[int, None] = {}  # Tokens of the leases that the worker knows.
         self._newest_token = 0  # The newest token among the leases read so far.
-        self._is_behind = True  # `_known` must be compared with the state.
+        self._is_behind = True  # If true, `_known` must be compared with the state again.
         self._cancel: list[str] = []
         self._lost: list[int] = []
         self._is_draining = False
@@ -69,7 +71,8 @@ class Pushing:
     def restate(self, tokens: Iterable[int] | None) -> None:
         """Compare the state with the leases that the worker holds, and send the missing ones.
 
-        *tokens* are the leases that it holds. None stands for all leases sent so far.
+        *tokens* identify the leases that the worker holds. If *tokens* is None, the worker is
+        assumed to hold all leases that were sent to it.
         """
         if tokens is not None:
             self._known = dict.fromkeys(tokens)
@@ -81,7 +84,7 @@ class Pushing:
         if kind == "leased":
             self._woken.set()
             return
-        if kind == "completed":  # The worker knows this: it sent the result.
+        if kind == "completed":  # The worker sent the result, so it need not be told.
             self._known.pop(event.lease_token or 0, None)
             return
         if kind == "cancel_requested" and event.task_id is not None:
@@ -102,7 +105,7 @@ class Pushing:
         self._woken.set()
 
     async def run(self, watching: Watching) -> None:
-        """Push to the worker until its session has ended or this is cancelled."""
+        """Push changes to the worker until its session ends or this coroutine is cancelled."""
         with watching.telling(self._worker_id, self):
             while self._gone is None:
                 await self._woken.wait()
@@ -136,7 +139,10 @@ class Pushing:
         self._send_orders()
 
     def _compare(self) -> None:
-        """Find the known leases that are lost or to be cancelled, and read all leases again."""
+        """Find which of the worker's known leases are lost, and which tasks it must cancel.
+
+        Also reset `_newest_token`, so that all leases are read from the state again.
+        """
         worker = self._machine.answer(GetWorker(self._worker_id))
         if worker is None or worker.status is WorkerStatus.LOST:
             self._gone = Refusal.WORKER_UNKNOWN if worker is None else Refusal.WORKER_LOST
@@ -179,14 +185,15 @@ def _parts(leases: list[Lease], progress: tuple[Progress, ...]) -> Iterator[list
 
 R = TypeVar("R")
 
-# If a withdrawal takes longer than this, the offer stays until the worker's session ends.
+# The time limit for withdrawing the offer of a disconnected worker. After a timeout, the offer
+# stays in effect until the worker's session ends.
 WITHDRAWAL_SECONDS = 1.0
 
 _log = logging.getLogger(__name__)
 
 
 class Session:
-    """One worker's offer over one connection."""
+    """The state of one worker's request for tasks (its offer) on one connection."""
 
     def __init__(self, worker_id: str, outbox: Outbox, epoch: int) -> None:
         self.worker_id = worker_id
@@ -206,7 +213,9 @@ class Sessions:
         self._ending: set[asyncio.Task[None]] = set()
 
     async def offer(self, worker_id: str, offering: Offering, outbox: Outbox) -> int:
-        """Accept a worker's offer, and push its tasks and orders into *outbox* from now on.
+        """Accept a worker's offer, and from now on push its tasks into *outbox*.
+
+        Instructions to stop a task or to drain are pushed in the same way.
 
         Returns the log index of the offer.
 
@@ -217,7 +226,7 @@ class Sessions:
         session = self._session(worker_id, offering.epoch, outbox)
         tokens = offering.lease_tokens
         if tokens is None and session.pushing is None:
-            tokens = ()  # The worker lists no leases: send all that it has.
+            tokens = ()  # The worker did not list its leases, so send it all of them.
         try:
             index = await self._commit(worker_id, offering, tokens)
         except Problem:
@@ -243,7 +252,7 @@ class Sessions:
         await asyncio.gather(*self._ending)
 
     def _session(self, worker_id: str, epoch: int, outbox: Outbox) -> Session:
-        """The worker's session over this connection. A session over another connection ends."""
+        """Return the worker's session on this connection, and end any on another connection."""
         known = self._by_worker.get(worker_id)
         if known is not None and known.epoch > epoch:
             raise _superseded(worker_id)
@@ -267,7 +276,8 @@ class Sessions:
         else:
             heartbeat = Heartbeat(worker_id, tokens, self._replica.node_id)
             _, index = await asyncio.gather(self._propose(heartbeat), self._propose(offer))
-        stale = Consistency.STALE  # `min_index` makes this node apply the offer first.
+        # With `min_index`, the read waits until this node has applied the offer.
+        stale = Consistency.STALE
         worker = await self._replica.read(GetWorker(worker_id), consistency=stale, min_index=index)
         if worker.value is None or worker.value.epoch != epoch:
             raise _superseded(worker_id)
@@ -296,7 +306,7 @@ class Sessions:
             session.task.cancel()
 
     async def _withdraw(self, session: Session) -> None:
-        """Withdraw the offer. If this fails, the offer ends with the worker's session."""
+        """Withdraw the offer. If this fails, it stays in effect until the worker's session ends."""
         withdrawal = Offer(session.worker_id, session.epoch << 1 | 1, 0, is_standing=True)
         try:
             accepted(await self._replica.propose(withdrawal, timeout_seconds=WITHDRAWAL_SECONDS))

@@ -114,7 +114,8 @@ class Proxy:
         with bodies.reading(request) as reader:
             headers = _kept(request.headers, _NOT_PASSED_ON)
             if streams.is_event_source(request):
-                # With this header, the node would report errors as status 200 with an empty stream.
+                # Remove `Accept: text/event-stream`. Otherwise the node would turn temporary errors
+                # into an empty stream with status 200, and the proxy could not detect them.
                 del headers["Accept"]
             content = await reader.content()
             return await self._answered(
@@ -140,10 +141,10 @@ class Proxy:
     async def _ask_each(
         self, request: web.Request, forwarded: _Request, until: float
     ) -> web.StreamResponse | None:
-        """Try each node once, and return the first definite response.
+        """Try each node once, and return the first response that is not a 502, 503 or 504.
 
-        If there is none, return the last response, if any. A node may take long to refuse a
-        request, so no further node is tried after *until*.
+        If there is no such response, return the last one received, or None if no node responded. A
+        node may take long to refuse a request, so no further node is tried after *until*.
         """
         last: web.StreamResponse | None = None
         for upstream in self._upstreams.in_turn():
@@ -229,8 +230,8 @@ def create_proxy(
 ) -> web.Application:
     """Create a proxy for the nodes in *urls*, which maps their names to their URLs.
 
-    *allowed_hosts* are as in `create_app`. *trust* has the files for TLS to the nodes. Tokens are
-    forwarded with the requests, and the nodes check them.
+    *allowed_hosts* are as in `create_app`. *trust* names the certificate files for TLS connections
+    to the nodes. Tokens are forwarded with the requests, and the nodes check them.
     """
     proxy = Proxy(urls, trust)
     app = web.Application(middlewares=[problems_told], client_max_size=BODY_BYTES_MAX)

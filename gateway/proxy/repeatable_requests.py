@@ -1,4 +1,4 @@
-"""Whether the proxy can repeat a request on another node, by its path, headers and body.
+"""Decides from a request's path, headers and body whether the proxy may retry it on another node.
 
 The rules are in `schema/retry_safety.py`.
 """

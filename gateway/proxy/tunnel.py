@@ -69,7 +69,7 @@ async def tunnel(
 
 
 def _unauthorized(refusal: aiohttp.WSServerHandshakeError) -> Problem:
-    """The node's refusal of the client's token."""
+    """Build the error to send to a client whose token the node has refused."""
     sent = "" if refusal.headers is None else refusal.headers.get(_CHALLENGE, "")
     return Problem("unauthorized", "the node needs a valid token", headers={_CHALLENGE: sent})
 
@@ -131,7 +131,7 @@ async def _bridge(
 
 
 async def _refuse(client: web.WebSocketResponse, counted: Arriving) -> None:
-    """Close the connection when no more data can be accepted."""
+    """Close the client's connection if its incoming data exceeds the memory or time limit."""
     problem = await counted.refused
     code = WSCloseCode.TRY_AGAIN_LATER
     await client.close(code=code, message=problem.detail.encode(), drain=False)

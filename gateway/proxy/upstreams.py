@@ -1,6 +1,6 @@
 """The nodes behind a proxy: which are up, and which is tried first.
 
-The proxy regularly requests `/livez` from each node. So the proxy also skips nodes that still
+The proxy regularly requests `/livez` from each node. These probes also detect nodes that still
 accept connections but no longer respond.
 """
 
@@ -29,7 +29,9 @@ _log = logging.getLogger(__name__)
 
 
 def target_of(request: web.Request) -> str:
-    """Return the path and query as the client sent them. They never name another host.
+    """Return the path and query as the client sent them.
+
+    The result begins with a slash, so appending it to a node's URL cannot change the host.
 
     Raises:
         Problem: the request's target is not a path.
@@ -85,8 +87,8 @@ class Upstream:
     def unreached(self, error: Exception) -> None:
         """Skip the node after a failed connection, until it responds to a probe.
 
-        Requests in progress end only if the connection was refused. After other errors they
-        continue, because a lost packet may have been the only cause.
+        Requests in progress on the node are aborted only if the connection was refused. After other
+        errors they continue, because the cause may be just a lost packet.
         """
         self._turn(is_up=False, why=str(error) or type(error).__name__)
         if is_refused(error):
@@ -113,7 +115,7 @@ class Upstream:
 
 
 class Upstreams:
-    """All nodes. The latest node to respond is tried first, then the others in order."""
+    """All nodes. The node that responded most recently is tried first, then the others in order."""
 
     def __init__(self, urls: Mapping[str, str], trust: Credentials | None = None) -> None:
         self._trust = trust or Credentials()
@@ -133,7 +135,7 @@ class Upstreams:
         self._all.prefer(upstream)
 
     def end_streams(self) -> None:
-        """End all streams, which would not end by themselves. Other requests may finish."""
+        """Abort all streams, because they never end by themselves. Let other requests finish."""
         for upstream in self._all:
             upstream.end(streams_only=True)
 

@@ -1,18 +1,21 @@
 """Decides whether and when a request may start, before its route is looked at.
 
-`ConnectionLimit` limits how many clients are connected, so that the node has enough files and
-memory for itself. A client beyond the limit gets an error response, and is then disconnected.
+`ConnectionLimit` limits how many clients are connected, so that the node has enough file
+descriptors and memory for its own work. A client beyond the limit gets an error response, and is
+then disconnected.
 
-`Turns` limits how many requests start in one iteration of the event loop. With hundreds of them, a
-leader's heartbeats would be late, and the other nodes could elect a new leader.
+`Turns` limits how many requests start in one iteration of the event loop. If hundreds started at
+once, a leader's heartbeats would be late, and the other nodes could elect a new leader.
 
-`check_origin` refuses requests from other sites' web pages, which must not control a node.
-Browsers let a page of another site send a write without a preflight if the request has no content
-type (Fetch standard). The page can also pose as this site by DNS rebinding. Browsers name the
-page's site in `Origin` and the target in `Host`; pages cannot forge either. Programs that are not
-browsers send no `Origin`, and their `Host` is the address that they were given. Behind a reverse
-proxy on this host, `Host` can be the proxy's public name, which must then be one of the allowed
-hosts.
+`check_origin` refuses requests from other sites' web pages, which must not control a node. Browsers
+do not prevent such requests: a page may send a cross-site write without a CORS preflight if the
+request has no content type (Fetch standard). A page can also pose as the node's own site by DNS
+rebinding. The check uses two headers that pages cannot forge: `Origin` names the page's site, and
+`Host` names the target.
+
+Programs other than browsers send no `Origin`, and their `Host` is the address that they were told
+to connect to. If a reverse proxy runs on the same host, `Host` can be the proxy's public name. That
+name must then be listed in `--allowed-hosts`.
 """
 
 from __future__ import annotations
@@ -30,8 +33,8 @@ from aiohttp import web
 
 from quorate.gateway.schema.problems import CONTENT_TYPE, Problem
 
-# How many connections over the limit may wait for their refusal. If there are more, the oldest is
-# closed.
+# How many connections over the limit are kept open so that their request can get an error response.
+# If there are more, the oldest is closed.
 REFUSALS_MAX = 64
 LOG_SECONDS = 60.0  # The shortest time between two log lines about refused clients.
 # Monitoring must work even if too many clients are connected.
@@ -53,7 +56,7 @@ class ConnectionLimit:
         self._logged_at = float("-inf")
 
     def opened(self, connection: web.RequestHandler) -> None:
-        """Count a new connection. Beyond the limit, it gets one response: a refusal."""
+        """Count a new connection. If it is over the limit, it will only get an error response."""
         if self._accepted < self.connections_max:
             self._accepted += 1
             return
@@ -61,7 +64,9 @@ class ConnectionLimit:
         self._surplus[connection] = None
         if len(self._surplus) > REFUSALS_MAX:
             oldest = next(iter(self._surplus))
-            if oldest.transport is not None:  # Its request may have arrived without being read yet.
+            # Send the error before closing, because a request may have arrived that is still
+            # unread.
+            if oldest.transport is not None:
                 oldest.transport.write(_packed(self._problem()))
             oldest.force_close()
 
@@ -102,7 +107,7 @@ class ConnectionLimit:
 
 
 def _packed(problem: Problem) -> bytes:
-    """The whole response, for a connection on which no request was read."""
+    """Encode *problem* as a raw HTTP response, for a connection whose request was not read."""
     body = json.dumps(problem.body()).encode()
     headers = {
         **problem.headers,
@@ -136,7 +141,8 @@ class Turns:
 def check_origin(request: web.Request, allowed_hosts: Collection[str]) -> None:
     """Refuse a request from another site's page.
 
-    *allowed_hosts* are names of this node, in lower case, besides those of the loopback address.
+    *allowed_hosts* are lower-case host names to accept in addition to `localhost` and loopback
+    addresses.
 
     Raises:
         Problem: `forbidden_host` or `forbidden_origin`; the request was not processed.

@@ -1,6 +1,7 @@
 """Read request bodies, with limits on their size, their duration and their total memory.
 
-Messages on WebSockets count as bodies too; only the way to refuse them differs.
+The same limits apply to WebSocket messages, but a violation closes the WebSocket instead of causing
+an error response.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ BODY_SECONDS_MAX = 300.0  # Limits how long a slow body holds memory.
 # Time between two pongs while a large message arrives on a WebSocket. The client's ping waits
 # behind the message, so without these pongs the client would close the connection.
 PONG_SECONDS = 2.0
-# The limit for the total size of all large bodies. Small bodies do not count, so large ones cannot
-# block them.
+# The limit for the total size of all large bodies. Small bodies are exempt, so they are accepted
+# even when the limit is reached.
 HELD_BYTES_MAX = 128 << 20
 
 
@@ -113,10 +114,11 @@ class Arriving:
         self._bodies = bodies
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self._pong_at = 0.0  # When the next pong is due, while the data is large.
+        self._pong_at = 0.0  # When the next pong is due while a large message is arriving.
         self.size = 0  # Bytes, including small messages.
         self.bytes_held = 0
-        # Gets the problem `overloaded` or `request_timeout` when no more data is accepted.
+        # This future completes when the data exceeds the memory or time limit. Its result is the
+        # `overloaded` or `request_timeout` error.
         self.refused: asyncio.Future[Problem] = self._loop.create_future()
 
     def came(self, size: int) -> bool:
@@ -135,13 +137,20 @@ class Arriving:
         return True
 
     def dropped(self, size: int) -> None:
-        """Subtract *size* bytes. Some bytes of control frames may already be subtracted."""
+        """Subtract *size* bytes.
+
+        The count stops at zero, because some bytes of control frames may have been subtracted
+        before.
+        """
         self.size = max(0, self.size - size)
         if self.bytes_held:
             self._hold(self.size if self.size > INLINE_BYTES_MAX else 0)
 
     def taken(self, size: int) -> None:
-        """Subtract *size* bytes that were processed. The time limit starts again for the rest."""
+        """Subtract *size* bytes that were processed.
+
+        The time limit starts again for the data that is still unprocessed.
+        """
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

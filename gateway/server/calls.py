@@ -66,7 +66,8 @@ class Call(ABC):
 
     service: Service
     path: Mapping[str, str]  # The parameters in the route's path.
-    headers: Mapping[str, str]  # The HTTP headers, or the extras of a frame, with the same names.
+    # The HTTP headers, or the options of a WebSocket call that have the same names.
+    headers: Mapping[str, str]
 
     @property
     @abstractmethod
@@ -88,11 +89,12 @@ class Call(ABC):
         bodies, and may have one task per line.
 
         Raises:
-            Problem: 400, 408, 413 or 415 if the body cannot be read, or the problem of *parse*.
+            Problem: 400, 408, 413 or 415 if the body cannot be read, or any error that *parse*
+                raises.
         """
 
     def path_id(self, code: str) -> str:
-        """The id in the path.
+        """Return the `{id}` parameter of the path as a lower-case UUID.
 
         Raises:
             Problem: the id is not a UUID, so no object has it. The problem has the given *code*,
@@ -108,7 +110,7 @@ Handler = Callable[[Call], Awaitable[Reply]]
 
 
 def answer(handler: Handler, call: Call) -> Awaitable[Reply]:
-    """Run the handler, within the time that the client prefers to wait."""
+    """Run the handler, with the time limit from the client's `Prefer: wait` if there is one."""
     preferences = call.headers.get("prefer", "")
     seconds = preferred_wait(preferences) if "wait" in preferences.lower() else None
     return handler(call) if seconds is None else _answer_within(seconds, handler, call)
@@ -176,8 +178,8 @@ def _parsed(content: bytes, media: str, parse: Callable[[Body], T], many: str | 
 
 
 def _decoded(content: bytes, media: str) -> object:
-    # Check the size first: decoding five million empty lists would block the event loop, even if
-    # another thread did it.
+    # Check the size first: decoding five million empty lists would block the event loop. Decoding
+    # on another thread would not prevent that.
     if len(content) > CONTENT_BYTES_MAX and (
         media != Format.JSON or json_bytes_min(content) > CONTENT_BYTES_MAX
     ):
@@ -212,7 +214,7 @@ def _quality(parameters: list[str]) -> float:
     return 1.0
 
 
-@lru_cache(maxsize=16)  # Nearly all requests have one of a few headers.
+@lru_cache(maxsize=16)  # Clients send only a few different `Accept` values.
 def _accepted(header: str) -> Format:
     """The format with the highest weight in Accept; JSON if all are equal."""
     if not header.strip():
@@ -249,7 +251,7 @@ def _media_of(request: web.Request, *, is_bulk: bool) -> str:
 
 
 class Operation(Struct, frozen=True):
-    """What a frame needs to call a route's handler."""
+    """The parts of a route that are needed to call its handler over a WebSocket."""
 
     handler: Handler
     path_names: tuple[str, ...]
@@ -258,7 +260,7 @@ class Operation(Struct, frozen=True):
 
     @classmethod
     def of(cls, method: str, path: str, handler: Handler, roles: Roles) -> Operation:
-        """The operation of a route."""
+        """Create the `Operation` for an HTTP route."""
         return cls(handler, tuple(re.findall(r"{(\w+)}", path)), method in _WITH_BODY, roles)
 
 

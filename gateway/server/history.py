@@ -1,8 +1,8 @@
-"""The last hour in steps of ten seconds, for the dashboard: throughput, waiting tasks, elections.
+"""Records the last hour's throughput, waiting tasks and elections for the dashboard.
 
-Each node records its own history from the log entries that it applies. The history takes about
-60 KB of memory, and is not written to disk. After a restart, a node copies the earlier part from
-another node.
+The hour is divided into ten-second intervals, called steps. Each node records its own history from
+the log entries that it applies. The history takes about 60 KB of memory, and is not written to
+disk. After a restart, a node copies the history of the time before its restart from another node.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ STEP_MS = 10_000
 STEPS_MAX = 360
 MARKS_MAX = 200
 LOOK_SECONDS = 1.0
-RATE_STEPS = 6  # A queue's rate is the average over this many steps, which take a minute.
+RATE_STEPS = 6  # A queue's rate is averaged over this many ten-second steps (one minute).
 # After its start, a node asks the others for their history once a second, at most this many times.
 ADOPT_TRIES = 20
 _COUNTED = ("submitted", "completed", "failed", "retrying")  # The kinds of events that are counted.
@@ -48,7 +48,7 @@ class Step(NamedTuple):
 
 
 class Mark(NamedTuple):
-    """An event that may explain a change in the curves."""
+    """A cluster event, such as an election, that may explain a change in the dashboard's charts."""
 
     time_ms: int
     kind: str  # leader_changed, quorum_lost, node_lost, node_back or node_started.
@@ -56,10 +56,14 @@ class Mark(NamedTuple):
 
 
 class History:
-    """The marks and the steps. A step's number is the wall time divided by the step's length."""
+    """The recorded cluster events (`Mark`) and ten-second intervals (`Step`).
+
+    A step's number is its Unix time divided by the length of a step.
+    """
 
     def __init__(self, start: Mark) -> None:
-        self.leader_since_ms = start.time_ms  # `adopt` may replace it by an earlier time.
+        # `adopt` may replace this with an earlier time from another node's history.
+        self.leader_since_ms = start.time_ms
         self.queues = QueueHistory()
         self._steps: dict[int, Step] = {}
         self._marks: deque[Mark] = deque([start], maxlen=MARKS_MAX)
@@ -80,7 +84,8 @@ class History:
         """Add another node's history for the time before this node's first step.
 
         Raises:
-            KeyError, TypeError, ValueError: *shown* does not have the form that `shown` returns.
+            KeyError, TypeError, ValueError: the argument is not in the format that the method
+                `shown` returns.
         """
         end = _unix_ms(shown["until"]) // STEP_MS
         rows = list(zip(*(shown["steps"][name] for name in Step._fields), strict=True))[-STEPS_MAX:]
@@ -150,7 +155,7 @@ class Recorder:
                 tries = 0 if self._adopt(await views.read("/cluster/history")) else tries - 1
 
     def rate(self, queue: str, kind: str) -> float | None:
-        """How many tasks of *queue* were "submitted" or "completed" a second; None if unknown."""
+        """How many tasks of *queue* were "submitted" or "completed" per second, if known."""
         if len(self._flows) < RATE_STEPS:
             return None
         count = sum(flows[queue, kind] for flows in self._flows)
@@ -173,7 +178,7 @@ class Recorder:
             self._number = number
 
     def _adopt(self, answers: Iterable[Mapping[str, Any]]) -> bool:
-        """Adopt the longest of these histories. Returns False if there is none."""
+        """Copy the longest of the other nodes' histories. Returns False if all are empty."""
         longest = max(answers, key=_length, default={})
         if not _length(longest):
             return False
@@ -182,7 +187,7 @@ class Recorder:
         return True
 
     def _changes(self, status: ClusterStatus) -> Iterable[tuple[str, str]]:
-        """Yield each change since the last call, as a pair: the kind and the node of a mark."""
+        """Yield `(kind, node)` for each cluster event since the last call, as `Mark` needs them."""
         elections = self._watching.told["leader_changed"]
         if elections != self._elections and status.leader:
             self._elections = elections
@@ -194,7 +199,7 @@ class Recorder:
             was_reachable = self._reachable.get(member.id)
             if was_reachable is not None and was_reachable != member.is_reachable:
                 yield ("node_back" if member.is_reachable else "node_lost"), member.id
-            # A node that has not connected yet is not lost.
+            # Do not report a node as lost before it has connected for the first time.
             if member.is_reachable or was_reachable is not None:
                 self._reachable[member.id] = member.is_reachable
 

@@ -1,9 +1,10 @@
 """Serve an aiohttp application on an address, with our own rules for connections and errors.
 
-The nodes' gateway and the proxy are such applications; this module depends on neither.
+Both the nodes' gateway and the proxy are served this way, but this module imports neither of them.
 
-Headers must arrive in time. Malformed HTTP and unsupported `Expect` headers get a problem response,
-like every other error. Data that arrives on a WebSocket counts as a request body.
+A request's headers must arrive within a time limit. Malformed HTTP and unsupported `Expect` headers
+get a problem response, like every other error. Data that arrives on a WebSocket is subject to the
+same limits as a request body.
 """
 
 from __future__ import annotations
@@ -88,7 +89,7 @@ class Listener(web.Server):
 
     @classmethod
     def instead_of(cls, server: web.Server, limit: ConnectionLimit) -> Listener:
-        """A copy of *server* whose connections follow our rules."""
+        """Return a copy of aiohttp's *server* with this module's limits and error handling."""
         listener = cls(
             _expecting(server.request_handler),
             request_factory=server.request_factory,
@@ -138,7 +139,8 @@ class _Connection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        super().handle_error(request, status, exc, message)  # Raises if a response has begun.
+        # This raises if part of a response has already been sent.
+        super().handle_error(request, status, exc, message)
         detail = (message or "").partition("\n")[0][:_DETAIL_CHARACTERS_MAX].strip(" :")
         if isinstance(exc, LineTooLong):
             detail = "the request line or a header is too long"
@@ -277,7 +279,7 @@ class _Runner(web.AppRunner):
         await super().cleanup()
 
     async def _linger(self) -> None:
-        """Keep serving for a moment: clients may have just sent a request."""
+        """Keep serving briefly before shutdown, because clients may have just sent a request."""
         until = asyncio.get_running_loop().time() + LINGER_SECONDS
         while self.server is not None and self.server.connections:
             if asyncio.get_running_loop().time() >= until:

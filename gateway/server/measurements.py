@@ -8,7 +8,9 @@ from collections import Counter, defaultdict
 from quorate.cluster.histogram import Distribution
 
 NO_ROUTE = "_none"  # The label for requests that match no route.
-OTHER = "_other"  # The label for all values without a label of their own. No name begins with `_`.
+# The label for all values without a label of their own. It cannot clash with a real name, because
+# names never begin with `_`.
+OTHER = "_other"
 LAG_EVERY_SECONDS = 0.5
 
 
@@ -24,7 +26,7 @@ class Measures:
         self.lag_seconds = Distribution()
 
     def request(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Record an HTTP response. *route* is the path of the route, not of the request."""
+        """Record an HTTP response. *route* is a path template, such as `/tasks/{id}`."""
         self.requests[_known(method), route, status].add(seconds)
 
     def problem(self, code: str) -> None:
@@ -41,5 +43,5 @@ class Measures:
 
 
 def _known(method: str) -> str:
-    """The method if it is a standard one: clients must not be able to create labels."""
+    """Return *method*, or `OTHER` if it is unusual, so that clients cannot create new labels."""
     return method if method in ("GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS") else OTHER

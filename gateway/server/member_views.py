@@ -1,7 +1,7 @@
 """Ask the other nodes over HTTP how each of them sees the cluster.
 
-One round of requests serves all callers that wait at the same time. A node that does not answer in
-time is reported with the reason, never left out.
+Concurrent callers share one round of requests. If a node does not answer in time, the result still
+lists it, with an error message.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from quorate.cluster.replication.status import MemberStatus
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.client.send_once import send_once
 
-ANSWER_SECONDS = 1.0  # How long a node may take.
+ANSWER_SECONDS = 1.0  # How long a node may take to answer.
 _ANY_HOST = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses announce these.
 
 
@@ -126,7 +126,7 @@ async def _ask(
 
 
 def _checked(view: MemberView) -> MemberView:
-    """The view, unless another node has answered at this address."""
+    """Return *view*, with an error instead of its answer if the wrong node answered."""
     if view.answer is None or view.answer.get("node_id") == view.id:
         return view
     return view._replace(answer=None, error="another program answers at its address")

@@ -32,10 +32,11 @@ class QueueHistory:
             del self._steps[old]
 
     def adopt(self, shown: Mapping[str, Any]) -> None:
-        """Add the steps that this node lacks from the history of another node.
+        """Fill the gaps in this node's history from another node's history.
 
         Raises:
-            KeyError, TypeError, ValueError: *shown* does not have the form that `shown` returns.
+            KeyError, TypeError, ValueError: the argument is not in the format that the method
+                `shown` returns.
         """
         end = timestamps.parse(shown["until"])
         if end is None:
@@ -66,7 +67,8 @@ class QueueHistory:
 def _count(step: Mapping[str, int] | None, name: str) -> int | None:
     if step is None:
         return None
-    # A full step has only the largest queues. Tasks may have waited in the others too.
+    # A step stores at most `QUEUES_MAX` queues. If it has that many, a queue that is missing from
+    # it may still have had waiting tasks, so that queue's count is unknown.
     return step.get(name, 0 if len(step) < QUEUES_MAX else None)
 
 

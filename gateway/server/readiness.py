@@ -1,7 +1,7 @@
 """Tells load balancers whether this node is up to date and can take requests.
 
-After a restart, a node has to apply all committed entries since its last snapshot. To know how far
-to go, the node asks the leader for the commit index, as for a linearizable read.
+After a restart, a node has to apply all committed entries since its last snapshot. To find out when
+it has caught up, the node asks the leader for the commit index, as for a linearizable read.
 """
 
 from __future__ import annotations
@@ -16,14 +16,17 @@ from quorate.gateway.delivery.notifier import Watching
 CHECK_SECONDS = 2.0  # Pause between two checks.
 # The time limit for each of a check's two steps: reaching a leader, and catching up.
 ANSWER_SECONDS = 30.0
-BEHIND_SECONDS = 10.0  # A node that lacks entries older than this is not ready.
+# A node is ready only if it knows that it has applied all entries committed more than this long
+# ago.
+BEHIND_SECONDS = 10.0
 
 
 class Readiness:
     """How far this node is behind, for `/readyz` and `/metrics`."""
 
     def __init__(self, replica: Replica, watching: Watching) -> None:
-        self.has_caught_up = False  # Stays true once set. From then on, counters never decrease.
+        # Stays true once set. From then on, the counters in `/metrics` never decrease.
+        self.has_caught_up = False
         self._replica = replica
         self._watching = watching
         self._complete_until = float("-inf")  # All entries committed before this time are applied.

@@ -1,4 +1,4 @@
-"""The service that every handler uses: the replica, with its refusals raised as problems."""
+"""The service that every handler uses: it wraps the replica and raises refusals as `Problem`s."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ R = TypeVar("R")
 A = TypeVar("A")
 
 
-# A new cluster switches to the newest rules as soon as all its nodes are connected. Requests that
-# need the newest rules wait this long.
+# A new cluster switches to the newest state machine version as soon as all its nodes are connected.
+# A request that needs this version waits up to this long for the switch.
 NEW_CLUSTER_SECONDS = 1.0
 NEW_CLUSTER_PAUSE_SECONDS = 0.01
 _seconds_allowed = ContextVar("seconds_allowed", default=PROPOSE_TIMEOUT_SECONDS)
@@ -60,7 +60,7 @@ def limited_to(seconds: float) -> Iterator[None]:
 
 
 class Peer(Protocol):
-    """The client or worker at the other end of a lasting connection."""
+    """The client or worker at the other end of a WebSocket connection."""
 
     async def leave(self) -> None:
         """Tell the peer that the node is stopping, and close the connection."""
@@ -119,27 +119,28 @@ class Service:
 
     @property
     def mark(self) -> str:
-        """The cluster's mark, which is part of its event positions."""
+        """The prefix of the cluster's id that is included in event positions."""
         return mark_of(self.replica.cluster_id)
 
     @property
     def rules(self) -> int:
-        """The version of the rules in force. Do not propose commands that need a later version."""
+        """The state machine version in use. Do not propose commands that need a later version."""
         return self.replica.machine.version
 
     async def check_rules(self, needed: int, what: str) -> None:
-        """Check that the cluster uses version *needed* of the rules, or a later one.
+        """Check that the cluster uses state machine version *needed* or a later one.
 
         Call this before you propose a command that needs this version.
         Nodes of earlier versions stop if the log contains something that they do not know.
 
         Raises:
-            Problem: the cluster still uses earlier rules. The message begins with *what*.
+            Problem: the cluster still uses an earlier version. The message begins with *what*.
             QuorateError: as `Replica.read`.
         """
         if self.rules >= needed:
             return
-        await self.read(Span(), FRESH)  # This node may not have applied the newest rules yet.
+        # Catch up first, because this node may not have applied the upgrade yet.
+        await self.read(Span(), FRESH)
         until = self.now() + NEW_CLUSTER_SECONDS
         while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
             await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
@@ -150,8 +151,8 @@ class Service:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
         Raises:
-            Problem: the state machine refused the command; the problem has the refusal's code. Or
-                the caller's token is not valid for the command's queue.
+            Problem: the state machine refused the command, or the caller's token is not valid for
+                the command's queue. For a refusal, the problem has the refusal's code.
             QuorateError: as `Replica.propose`.
         """
         caller = current_caller()
@@ -167,7 +168,7 @@ class Service:
         return accepted(committed)
 
     async def note_change(self, change: str, node: str | None = None) -> None:
-        """If the caller has a name, add an event that says who changed the cluster."""
+        """If the caller used a token, add an event that says who changed the cluster."""
         if current_caller() is None or self.rules < SIGNED_FROM:
             return
         try:

@@ -58,12 +58,12 @@ async def unless_stalled(request: web.Request, seconds: float) -> AsyncIterator[
 
 
 def is_event_source(request: web.Request) -> bool:
-    """Whether a browser's `EventSource` sent the request. It accepts only event streams."""
+    """Whether the `Accept` header indicates that a browser's `EventSource` sent the request."""
     return request.headers.get("Accept") == EVENT_STREAM
 
 
 def reconnecting(request: web.Request, answer: web.StreamResponse) -> web.StreamResponse:
-    """Replace a temporary error for an `EventSource` by a stream that ends at once.
+    """If the client is an `EventSource`, turn a temporary error into a stream that ends at once.
 
     An `EventSource` reconnects after the end of a stream, but never after a status other than 200
     (HTML standard, §9.2.3).

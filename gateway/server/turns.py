@@ -1,6 +1,6 @@
-"""Spreads the work for a long page over several iterations of the event loop.
+"""Spreads the conversion of a long list of records over several iterations of the event loop.
 
-A node sends its heartbeats to the other nodes from the same event loop, so they must not wait long.
+The same event loop sends the node's Raft heartbeats, so a long iteration would delay them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ RECORDS_MAX = 100  # How many records `each` converts in one iteration, which ta
 
 
 async def each(convert: Callable[[T], R], records: Iterable[T]) -> list[R]:
-    """Convert the records of a page, which may have a thousand."""
+    """Convert each record, and yield to the event loop after every `RECORDS_MAX` records."""
     converted = []
     for number, record in enumerate(records, start=1):
         converted.append(convert(record))

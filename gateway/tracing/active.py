@@ -95,9 +95,9 @@ def active() -> Spans | None:
 def start(service: str, instance: str) -> None:
     """Start tracing in a Quorate process, such as a worker, if tracing is configured.
 
-    The whole process uses the same provider, so that handlers can add spans. If a module of the
-    user has set another provider, that one is used. *service* applies if `OTEL_SERVICE_NAME` is not
-    set.
+    The whole process uses the same provider, so that handlers can add spans. If the user's code has
+    set another provider, that one is used. *service* is the service name to use if
+    `OTEL_SERVICE_NAME` is not set.
     """
     if _provider_of_program() is not None:
         return
@@ -115,7 +115,8 @@ def finish() -> None:
 def attached(carrier: Mapping[str, object]) -> AbstractContextManager[object]:
     """Make the trace context in *carrier* the current one, if traces are recorded.
 
-    *carrier* contains HTTP headers, or the extras of a call, whose values are not checked yet.
+    *carrier* contains HTTP headers, or the options of a WebSocket call. Its values have not been
+    validated yet.
     """
     spans = active() if "traceparent" in carrier else None
     if spans is None:

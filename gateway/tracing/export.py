@@ -1,8 +1,9 @@
 """Sends ended spans to an exporter, on a separate thread. Tasks never wait for this.
 
-The SDK's `BatchSpanProcessor` can delay the end of a process by 30 seconds, and logs each failure.
-Here, if the collector does not answer, spans are dropped, and one warning is logged.
-A forked process starts its own thread and exporter, and leaves the parent's spans to the parent.
+This module replaces the SDK's `BatchSpanProcessor`, which can delay the exit of a process by 30
+seconds and logs every failure. If the collector does not answer, this module drops the spans and
+logs one warning. A forked process starts its own thread and exporter, and leaves the parent's spans
+to the parent.
 """
 
 from __future__ import annotations
@@ -125,7 +126,7 @@ class Export(SpanProcessor):
                     return
 
     def _send(self, batch: list[ReadableSpan]) -> str | None:
-        """Send *batch*. Returns why that failed, or None."""
+        """Send *batch*. Returns None on success, or else the reason for the failure."""
         with _unobserved():
             try:
                 if self._exporter is None:
@@ -154,7 +155,8 @@ class Export(SpanProcessor):
 class _Signal:
     """`threading.Event` for one waiting thread.
 
-    It also works between real threads if gevent has replaced Python's events.
+    Unlike `threading.Event`, it still works between operating-system threads after gevent's monkey
+    patching.
     """
 
     def __init__(self) -> None:

@@ -45,8 +45,8 @@ class Spans:
     def submit(self, tasks: Sequence[Mapping[str, Any]]) -> Iterator[dict[str, str]]:
         """Record the submission of these request bodies. Yields the headers to send with it.
 
-        The span does not become the current one, because connections that are opened meanwhile last
-        longer than the span.
+        The span is not made the current span. Otherwise a connection that is opened during the
+        submission would inherit the span, and would keep it after it has ended.
         """
         name = conventions.name_of("submit", [task["type"] for task in tasks])
         attributes = conventions.submit(tasks)
@@ -75,7 +75,7 @@ class Spans:
         return RunSpan(span, parent)
 
     def _wait(self, lease: Mapping[str, Any], parent: Context) -> None:
-        waited = lease.get("waited")  # Seconds. Older nodes do not send it.
+        waited = lease.get("waited")  # Seconds. Older nodes do not send this field.
         if waited is None:
             return
         name = conventions.name_of("wait", [lease["type"]])

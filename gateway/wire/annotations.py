@@ -73,7 +73,9 @@ class Annotation:
             return value
         if self._convert is None:
             try:
-                msgpack.packb(value)  # Only plain values are allowed: `read` converts nothing back.
+                # The value must already be plain, because `read` cannot convert a plain value back
+                # to this type.
+                msgpack.packb(value)
             except TypeError as error:
                 raise Misfit(f"cannot be sent as {self!r}, an unsupported type") from error
             return value
@@ -136,9 +138,10 @@ def annotations_of(name: str, function: Callable[..., Any]) -> dict[str, Annotat
 
 
 def _evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
-    """Evaluate one annotation by itself.
+    """Evaluate one annotation separately from the function's other annotations.
 
-    Other annotations may use names that are imported only for type checking.
+    Evaluating all of them together would fail if any one used a name that is imported only for type
+    checking.
     """
     holder = SimpleNamespace(__annotations__={"it": annotation})
     try:

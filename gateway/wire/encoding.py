@@ -1,8 +1,8 @@
 """Encode and decode bodies in JSON (RFC 8259) and msgpack. Decoding is strict.
 
 A value is None, a bool, an int of at most 64 bits, a finite float, a str, bytes, a list of values,
-or a dict of values with str keys. In JSON, bytes are `{"$bytes": base64}`. So both formats have the
-same values, and clients with different formats can read each other's data.
+or a dict of values with str keys. In JSON, bytes are `{"$bytes": base64}`. So both formats can
+represent the same values, and clients with different formats can read each other's data.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Format(StrEnum):
     MSGPACK = "application/msgpack"
 
 
-_JSON = Format.JSON  # Looking up a member of an enum is slow in Python 3.11.
+_JSON = Format.JSON  # Aliases, because looking up an enum member is slow in Python 3.11.
 _MSGPACK = Format.MSGPACK
 
 
@@ -59,7 +59,7 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     the array of a frame. It is negative if *body* is only a part of a body.
 
     Raises:
-        Undecodable: names the broken rule, and the place if it is known.
+        Undecodable: the body is invalid. The message says why and, if known, where.
     """
     if written_in is _MSGPACK:
         try:
@@ -67,7 +67,9 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
             if pack(value) == body:  # This comparison fails if the body has duplicate keys.
                 return value
         except (msgspec.DecodeError, UnicodeDecodeError):
-            pass  # The body is unusual or invalid. The checks below decide, and name the reason.
+            # The body is unusual or invalid. The slower checks below tell which, and report any
+            # error.
+            pass
     try:
         value = _from_json(body) if written_in is _JSON else _from_msgpack(body)
     except RecursionError:
@@ -77,7 +79,7 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
 
 
 def encode(value: object, written_in: Format) -> bytes:
-    """*value* in the shortest form of the format."""
+    """Encode *value* compactly in the given format."""
     return pack(value) if written_in is _MSGPACK else _json_text(value).encode()
 
 
@@ -99,7 +101,10 @@ class Stored:
 
 
 async def written(value: object, format_: Format) -> bytes:
-    """Encode a response. Users' values in it must be `Stored`, because only these may have bytes.
+    """Encode a response.
+
+    User data in *value* must be wrapped in `Stored`, because bytes are supported only inside
+    `Stored` payloads.
 
     Large payloads in another format are converted on a thread.
     """
@@ -122,18 +127,24 @@ def is_same(one: object, other: object) -> bool:
 
 
 def canonical(value: object) -> str:
-    """A text that is the same for equal values; only for comparison."""
+    """Return a string that is the same for equal values. Use it only for comparisons."""
     return json.dumps(value, sort_keys=True, default=_tagged)
 
 
 def json_bytes_min(body: bytes) -> int:
-    """The minimum size of the content of *body* in JSON, computed without decoding it."""
+    """Return a lower bound for the size of a JSON *body* without its whitespace and escapes.
+
+    The body is not decoded.
+    """
     escapes = body.count(b"\\") + 5 * body.count(b"\\u")
     return len(body.translate(None, b" \t\r\n")) - escapes
 
 
 def decode_stored(payload: bytes, content_type: str) -> object:
-    """Decode a payload that `encode` wrote. Other content types are returned unchanged."""
+    """Decode a payload that `encode` wrote.
+
+    A payload that is neither JSON nor msgpack is returned unchanged.
+    """
     if content_type == Format.JSON:
         return json.loads(payload, object_hook=_untagged)
     if content_type == Format.MSGPACK:
@@ -143,7 +154,7 @@ def decode_stored(payload: bytes, content_type: str) -> object:
 
 def _from_json(body: bytes) -> object:
     try:
-        text = body.removeprefix(BOM_UTF8).decode()  # Windows editors begin files with this mark.
+        text = body.removeprefix(BOM_UTF8).decode()  # Windows editors add a byte order mark.
         value = _json_value(text)
     except UnicodeDecodeError as error:
         raise Undecodable(f"not UTF-8: invalid byte at offset {error.start}") from None
@@ -196,7 +207,8 @@ def _untagged(members: dict[str, object]) -> object:
         content = base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError):
         return members
-    # Only canonical base64 means bytes: any other text would change when it is encoded again.
+    # Convert to bytes only if the base64 is canonical. Any other string would come out differently
+    # when the bytes are encoded again.
     return content if base64.b64encode(content).decode() == text else members
 
 

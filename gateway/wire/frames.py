@@ -1,14 +1,14 @@
 """Encode and decode the frames of `/connect`. No I/O; decoding is strict.
 
-A message is one msgpack array of frames, a frame is an array `[kind, …]`:
+A message is one msgpack array of frames. Each frame is an array `[kind, …]`:
 
     to the server      ["call", number, name, body]            and a map of extras, if any
                        ["cancel", number]
     to the client      ["reply", number, status, value, index]
                        ["leased", [lease, …]]  ["orders", {…}]  ["gone", code]  ["leaving"]
 
-Nodes of the first version refuse some members of calls: `without_later_members` removes these.
-Nodes of later versions are recognized by their WebSocket subprotocol, `PROTOCOL_1_1`.
+Old nodes, which speak only the subprotocol `PROTOCOL`, refuse some newer fields of calls.
+`without_later_members` removes these fields. Newer nodes select the subprotocol `PROTOCOL_1_1`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _LATER_MEMBERS: Mapping[str, frozenset[str]] = {
 
 
 def without_later_members(name: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The members of a call that nodes of the first version accept."""
+    """Return the call's *body* without the newer fields that old nodes would refuse."""
     if name == "submit_batch":
         return {**body, "tasks": [without_later_members("submit", task) for task in body["tasks"]]}
     later = _LATER_MEMBERS.get(name)
@@ -43,7 +43,7 @@ def without_later_members(name: str, body: Mapping[str, Any]) -> Mapping[str, An
 
 PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
-PROTOCOL_1_1 = "quorate.1.1"  # Nodes that support it also accept the `_LATER_MEMBERS`.
+PROTOCOL_1_1 = "quorate.1.1"  # Nodes with this subprotocol accept the fields in `_LATER_MEMBERS`.
 PROTOCOLS = (PROTOCOL_1_1, PROTOCOL)  # In order of preference.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
 # or to the client. Clients accept pongs without a ping (RFC 6455, §5.5.3).
@@ -53,7 +53,8 @@ MESSAGE_BYTES_MAX = 16 << 20
 MESSAGE_FRAMES_MAX = 1_000
 FRAME_BYTES_MAX = MESSAGE_BYTES_MAX - 1_024  # Leaves space for the message's own header.
 NUMBER_MAX = (1 << 63) - 1
-HEADERS = frozenset({"traceparent", "tracestate", "prefer"})  # Extras that are headers in HTTP.
+# The call options (extras) that correspond to HTTP headers.
+HEADERS = frozenset({"traceparent", "tracestate", "prefer"})
 EXTRAS = HEADERS | {"consistency", "min_index"}
 
 _FRAME_LEVELS = 1  # The nesting levels that a frame adds around a body.
@@ -83,14 +84,14 @@ class Called(Struct):
 
 
 class Unreadable(Struct):
-    """A call with invalid members. Only this call is refused."""
+    """A call with invalid content. It is refused, but the connection stays open."""
 
     number: int
     reason: str
 
 
 class Cancelled(Struct):
-    """The caller no longer waits for this call: it gets no reply."""
+    """A frame that cancels a call. The server sends no reply to the cancelled call."""
 
     number: int
 
@@ -101,7 +102,7 @@ class Replied(Struct):
     number: int
     status: int
     value: Any
-    index: int  # Log index of the state shown, or 0.
+    index: int  # Log index of the state that the reply reflects, or 0.
 
 
 class Pushed(NamedTuple):

@@ -1,8 +1,8 @@
 """Generate ids. The gateway reads the calendar clock and the random generator only here.
 
 A UUIDv7 (RFC 9562, §5.7) begins with its creation time in Unix milliseconds, so that ids sort by
-age. The ids of one process always increase: within a millisecond, or when the clock steps back, the
-74 random bits are incremented instead (§6.2, method 2).
+age. The ids of one process always increase: if the clock has not advanced or has stepped back, the
+74 random bits of the previous id are incremented instead of being drawn again (§6.2, method 2).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import threading
 import time
 from array import array
 
-_RANDOM_BITS = 74  # rand_a (12) and rand_b (62).
-_TAIL_BITS = 48  # The last of the five groups of digits.
+_RANDOM_BITS = 74  # The RFC's fields rand_a (12 bits) and rand_b (62 bits).
+_TAIL_BITS = 48  # The tail is the last of a UUID's five groups of hexadecimal digits.
 _TAIL_MASK = (1 << _TAIL_BITS) - 1
 _STEPS_BYTES = 256  # How many random bytes are drawn at once. Each increment uses four of them.
 _PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", re.ASCII)
@@ -62,7 +62,7 @@ class Sequence:
         self._lock = threading.Lock()  # Each blocking client creates ids on a thread of its own.
 
     def next(self, unix_ms: int) -> str:
-        """The id for this time. If the clock has not advanced, it is a little above the last id."""
+        """Return a new id. If the clock has not advanced, it is the last id plus a random step."""
         with self._lock:
             if unix_ms > self._unix_ms:
                 self.move_to(unix_ms, int.from_bytes(os.urandom(10)) >> 80 - _RANDOM_BITS)

@@ -1,6 +1,6 @@
 """Run long work on a thread.
 
-There is only one such thread, because threads share the interpreter. If eight threads parsed
+There is only one such thread, because all threads compete for the GIL. If eight threads parsed
 untrusted input, the event loop would get a ninth of the time, and other requests would wait for
 seconds.
 """

@@ -52,7 +52,7 @@ def converter(hint: Any) -> Callable[[object], Any]:
 
 
 def dump_model(value: object) -> Any:
-    """Convert a pydantic object to a plain one. Its parts may still be dates or bytes."""
+    """Convert a pydantic object to dicts and lists, which may still contain dates or bytes."""
     try:
         return _ANYTHING.dump_python(value, by_alias=True, round_trip=True)
     except TypeError:  # A set of models cannot become a set of dicts.
@@ -96,7 +96,8 @@ def _with_extensions(hint: Any) -> Any:
 
 
 def _reason(error: ValidationError) -> str:
-    """The first of pydantic's reasons, with its place in the value."""
+    """Return pydantic's first error message, with the path to the invalid part of the value."""
     first = error.errors(include_url=False, include_context=False)[0]
-    place = ".".join(map(str, first["loc"][1:]))  # The first item is the place in our tuple.
+    # Skip the first item of the path, which is the index in our wrapper tuple.
+    place = ".".join(map(str, first["loc"][1:]))
     return f"{place}: {first['msg']}" if place else first["msg"]

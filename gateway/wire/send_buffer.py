@@ -1,6 +1,7 @@
 """Buffer outgoing frames, and send those of one loop iteration in one message.
 
-Both ends of a connection use it. `put` never blocks, so senders should await `wait_writable` first.
+Both the client and the server use this buffer. `put` never blocks, so senders should await
+`wait_writable` first.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Outbox:
             await self._sent.wait()
 
     async def flushed(self) -> None:
-        """Wait until the transport has everything."""
+        """Wait until all buffered frames have been passed to the transport."""
         while self.size:
             self._sent.clear()
             await self._sent.wait()

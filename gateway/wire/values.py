@@ -30,7 +30,7 @@ def plain(value: object) -> Any:
 
 
 def simplified(value: Any) -> Any:
-    """Convert a value that msgpack does not support. Its parts are not converted.
+    """Convert a value that msgpack does not support. Values nested in it are not converted.
 
     This function is for msgpack's parameter `default`.
 
@@ -45,7 +45,8 @@ def simplified(value: Any) -> Any:
 def _simpler(value: Any) -> Any:
     if isinstance(value, Enum):
         return value.value
-    if isinstance(value, Set):  # Always in the same order, so that repeated submissions are equal.
+    # Sort the items, so that equal sets are always encoded the same way.
+    if isinstance(value, Set):
         return sorted(value, key=lambda item: msgpack.packb(item, default=simplified))
     if isinstance(value, deque | ValuesView | range):
         return list(value)
@@ -68,12 +69,13 @@ def _simpler(value: Any) -> Any:
 
 
 def _is_of_numpy(value: object) -> bool:
-    numpy = sys.modules.get("numpy")  # If it is not loaded, no value is from numpy.
+    numpy = sys.modules.get("numpy")  # Without an import of numpy, no numpy value can exist.
     return numpy is not None and isinstance(value, numpy.generic | numpy.ndarray)
 
 
 def _without_numpy(value: Any) -> Any:
-    if value.dtype.kind in "mM":  # Python's dates support no nanoseconds.
+    # Use microseconds, because Python's time types have no nanoseconds.
+    if value.dtype.kind in "mM":
         value = value.astype(f"{value.dtype.kind}8[us]")
     simple = value.tolist()
     # `tolist` does not convert a longdouble.
