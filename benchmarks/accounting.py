@@ -3,7 +3,7 @@
     python benchmarks/accounting.py waiting
 
 prints `{"grown_bytes": …, "accounted_bytes": …, "ratio": …}`. Each mix of tasks is measured in its
-own process, with commands that are packed and decoded as in a node.
+own process. The commands are serialized and decoded again, as they are in a node.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def one_by_one(log: Log) -> None:
 
 
 def scheduled(log: Log) -> None:
-    """Tasks with a delay and `meta`, which differ from batch to batch."""
+    """Delayed tasks with metadata. Each batch has a different delay and different metadata."""
     for number in range(200_000 // BATCH_TASKS):
         meta = (("customer", f"{number:08}"), ("source", "nightly"))
         log.submit(BATCH_TASKS, delay_ms=1_000_000 + number, meta=meta)

@@ -2,9 +2,9 @@
 
     python benchmarks/checkers.py --json
 
-The history is generated, without a cluster: twenty clients submit tasks, read them, complete them,
-and read them again. The program prints JSON to stdout. Its exit status is 0 if all checkers
-together need at most 30 s.
+No cluster runs. The program generates a history in which twenty clients submit tasks, read them,
+complete them, and read them again. The program prints JSON to stdout. Its exit status is 0 if all
+checkers together need at most 30 s.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Measure how long garbage collection blocks an event loop that submits and loads a million tasks.
+"""Measure the garbage collection pauses while a million tasks are submitted, saved and loaded.
 
     python benchmarks/collector.py            # with a node's settings, then with Python's defaults
     python benchmarks/collector.py --tasks 100000
 
-It prints one line of JSON, with two values in milliseconds for each of the two settings. The first
-value is the processor time of the longest collection, which other programs hardly affect. The
-second is the longest time between two iterations of the loop.
+It runs once with a node's garbage collection settings and once with Python's defaults, and prints
+one line of JSON with two values for each run, in milliseconds. The first value is the processor
+time of the longest collection. Other programs on the host hardly affect this value. The second
+value is the longest time between two iterations of the loop.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _PAUSE_SECONDS = 0.001
 
 
 async def measure(tasks: int, *, is_tidied: bool) -> dict[str, float]:
-    """Submit *tasks* tasks in batches, dump the state and load it, on the running loop."""
+    """On the running event loop, submit *tasks* tasks in batches, then dump and load the state."""
     longest: dict[str, float] = {"collection_cpu_ms": 0.0, "gap_ms": 0.0}
     started = 0.0
 

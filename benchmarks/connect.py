@@ -1,8 +1,9 @@
-"""Measure the WebSocket `/connect`: 64 callers submit tasks to 3 nodes, 2 workers complete them.
+"""Measure the throughput of the WebSocket endpoint `/connect`.
 
-The nodes are real processes that sync every write. The workers run no handlers: they report each
-task as completed at once, so that only the cluster and the connection are measured. The program
-prints JSON to stdout and progress to stderr.
+64 callers submit tasks to 3 nodes, and 2 workers complete the tasks. The nodes are real processes
+that sync every write to disk. The workers run no handlers: they report each task as completed at
+once, so that only the cluster and the connection are measured. The program prints JSON to stdout
+and progress to stderr.
 """
 
 from __future__ import annotations
@@ -135,7 +136,7 @@ async def measure_drain(cluster: LocalCluster, leader: str, count: int) -> dict[
 
 
 async def until_completed(connection: Connection, total: int) -> float:
-    """Wait until *total* tasks are completed; return the time."""
+    """Wait until *total* tasks are completed, and return the `perf_counter` time at that point."""
     while True:
         health = await connection.call("health", timeout_seconds=10)
         if health.value["completed_tasks"] >= total:

@@ -1,8 +1,9 @@
-"""Control of the benchmarks' processes, by JSON lines over their stdin and stdout.
+"""Lets a benchmark control its child processes with lines of JSON over their stdin and stdout.
 
 A request is `{"id": …, "op": …, …}`; its response is `{"id": …, "result": …}` or
 `{"id": …, "error": …}`. Requests run concurrently and may be answered in any order. Other output of
-a process goes to stderr. Both ends use CLOCK_MONOTONIC, which all processes of a host share.
+a process goes to stderr. Parent and child both take timestamps from CLOCK_MONOTONIC, which all
+processes of a host share.
 """
 
 from __future__ import annotations
@@ -130,7 +131,7 @@ def cpu_seconds_of(pid: int) -> float:
 
 
 def has_children(pid: int) -> bool:
-    """Whether a process has child processes. A node has one while it writes a snapshot."""
+    """Whether a process has child processes. A node has a child while it writes a snapshot."""
     for file in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):  # The process may have exited since /proc was listed.
             if int(file.read_text().rpartition(")")[2].split()[1]) == pid:

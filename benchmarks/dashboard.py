@@ -1,10 +1,11 @@
-"""Measure searches among a million tasks, and what open dashboards cost the nodes.
+"""Measure the time to search a million tasks, and the load that open dashboards put on nodes.
 
     python benchmarks/dashboard.py
     python benchmarks/dashboard.py --tasks 100000 --rounds 1
 
-It needs Chromium (`apt-get install -y chromium`). README.md in this directory explains each key.
-The program prints JSON to stdout. Its exit status is 0 if all targets are met, otherwise 1.
+It needs Chromium (`apt-get install -y chromium`). README.md in this directory explains each key of
+the output. The program prints JSON to stdout. Its exit status is 0 if all targets are met,
+otherwise 1.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ async def measure_searches(tasks: int, rounds: int) -> Results:
 
 
 async def measure_open_dashboards(rounds: int) -> Results:
-    """Compare the leader's processor time without and with open dashboards, alternately."""
+    """Measure the leader's processor time in alternating runs without and with open dashboards."""
     without, with_them = [], []
     async with task_cluster() as built:
         for _ in range(rounds):

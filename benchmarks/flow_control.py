@@ -3,8 +3,8 @@
     python benchmarks/flow_control.py
     python benchmarks/flow_control.py --tasks 100000 --rounds 1
 
-README.md in this directory explains each key. The program prints JSON to stdout. Its exit status is
-0 if all targets are met, otherwise 1.
+README.md in this directory explains each key of the output. The program prints JSON to stdout. Its
+exit status is 0 if all targets are met, otherwise 1.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Cost(NamedTuple):
 
 
 async def measure(tasks: int, rounds: int) -> Results:
-    """Submit and complete tasks in two clusters alternately, one of them with flow control."""
+    """Run tasks alternately in two clusters, one with flow control and one without."""
     async with task_cluster() as plain, task_cluster() as limited:
         for built in (plain, limited):
             await _prepare(built, tasks, is_limited=built is limited)
@@ -61,8 +61,9 @@ async def measure(tasks: int, rounds: int) -> Results:
 async def _prepare(built: TaskCluster, tasks: int, *, is_limited: bool) -> None:
     async with Client(built.urls) as client:
         if is_limited:
-            # Set the limit to the total number of worker slots. The limit is then always reached,
-            # yet this cluster runs as many tasks at once as the cluster without flow control.
+            # Set the concurrency limit to the total number of worker slots. The cluster then works
+            # at its limit all the time, but still runs as many tasks at once as the cluster without
+            # flow control.
             await client.set_limit(LIMIT, concurrency=built.slots)
             await client.set_queue("default", tenant_concurrency=2)
         await client.pause_queue("default")
@@ -71,7 +72,7 @@ async def _prepare(built: TaskCluster, tasks: int, *, is_limited: bool) -> None:
 
 
 async def _pass_through(built: TaskCluster, first: int, *, is_limited: bool) -> Cost:
-    """Submit and complete some tasks, while no node writes a snapshot."""
+    """Wait until no node is writing a snapshot, then submit and complete one round of tasks."""
     await built.snapshots_written()
     submitted = await built.ask(
         "queue_up", first=first, count=ROUND_TASKS, batch=1, is_limited=is_limited

@@ -1,4 +1,4 @@
-"""Load that a node generates itself: commands, and proposers that wait for each reply.
+"""A load generator that runs inside a node: it proposes commands and waits for the replies.
 
 If the number of commands is fixed, they are created before the measurement, so that the time for
 creating them is not measured. Otherwise they are created during the measurement.
@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 
 KEPT = Policy()
-RECYCLED = Policy(ttl_ms=2_000, retention_ms=1_000)  # Tasks that are removed within seconds.
+# Tasks with this policy expire and are deleted within seconds.
+RECYCLED = Policy(ttl_ms=2_000, retention_ms=1_000)
 
 Propose = Callable[[Submit], Awaitable[object]]
 
@@ -28,7 +29,10 @@ Propose = Callable[[Submit], Awaitable[object]]
 def make_commands(
     prefix: int, *, tasks: int, payload_bytes: int, is_recycled: bool
 ) -> Iterator[Submit]:
-    """Yield submissions of *tasks* new tasks each, without end; *prefix* makes the ids unique."""
+    """Yield an endless series of commands that each submit *tasks* new tasks.
+
+    *prefix* makes the task ids unique.
+    """
     payload = bytes(payload_bytes)
     policy = RECYCLED if is_recycled else KEPT
     for number in itertools.count():
@@ -74,7 +78,7 @@ class Load:
         source: Iterable[Submit] = commands
         if count is not None:
             source = list(itertools.islice(commands, count))
-            # Garbage collections during the measurement must not visit the prepared commands.
+            # Exclude the prepared commands from garbage collection during the measurement.
             gc.freeze()
         start, cpu_start = time.monotonic(), time.process_time()
         shared = iter(source)

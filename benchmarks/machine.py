@@ -3,8 +3,8 @@
     python benchmarks/machine.py --json
     python benchmarks/machine.py --only apply_us_per_task --quick
 
-README.md in this directory explains each key. The program prints JSON to stdout. Its exit status is
-0 if all measured targets are met, otherwise 1.
+README.md in this directory explains each key of the output. The program prints JSON to stdout. Its
+exit status is 0 if all measured targets are met, otherwise 1.
 """
 
 from __future__ import annotations

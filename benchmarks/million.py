@@ -22,7 +22,7 @@ _BATCHES_MAX = 50  # How many batches of a thousand tasks are prepared at once, 
 async def measure_million(machine: str, effort: Effort) -> Results:
     """Fill three nodes, take a snapshot on the leader under load, and restart one follower."""
     if machine == "noop":
-        return {}  # This state machine stores no tasks.
+        return {}  # The no-op state machine stores no tasks, so there is nothing to measure.
     async with running(machine) as cluster:
         leader = await cluster.leader()
         for batches in _parts(effort.million_batches):
@@ -84,7 +84,7 @@ async def _measure_restart(cluster: ReplicaCluster) -> Results:
 
 
 async def _answered(http: aiohttp.ClientSession, path: str) -> float:
-    """Wait until *path* is answered with status 200; return the time."""
+    """Poll *path* until the status is 200, and return the monotonic time at that point."""
     while True:
         try:
             async with http.get(path) as answer:

@@ -1,4 +1,4 @@
-"""Measurements of outages: how long they last after a fault, and whether load alone causes one.
+"""Measures how long the cluster is unavailable after a fault, and whether load causes elections.
 
 Each result is the worst value of all rounds, unless its name says otherwise.
 """
@@ -94,7 +94,7 @@ async def measure_catch_up(machine: str, effort: Effort) -> Results:
 
 
 async def measure_elections_under_load(machine: str, effort: Effort) -> Results:
-    """Count the elections while a hundred proposers load every node; there should be none."""
+    """Count the elections while every node is loaded by 100 proposers. There should be none."""
     async with running(machine) as cluster:
         await cluster.leader()
         term = await cluster.term()
@@ -134,7 +134,7 @@ async def _must_refuse(process: Process) -> None:
 
 
 class _CpuClock:
-    """Measures how busy the host's processors are, from the creation of this object on."""
+    """Measures how busy the host's processors are, starting when this object is created."""
 
     def __init__(self) -> None:
         self._start = self._read()

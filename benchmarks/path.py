@@ -22,7 +22,8 @@ from comparison.processes import BENCHMARKS, HOST, clean_up_on_sigterm, in_new_d
 from comparison.servers import get, start_quorate
 
 TASKS = 15
-# Long enough for a traced task to finish, and different from the period of every timer in a node.
+# The pause is long enough for a traced task to finish. It differs from the period of every timer in
+# a node, so that no timer fires during every task.
 PAUSE_SECONDS = 0.23
 HANDLER = """
 from {package} import task
@@ -34,7 +35,7 @@ async def nothing(context, text):
 
 
 class Call(NamedTuple):
-    """A call of a function, or the return from `apply_entry`."""
+    """One recorded event: a function call, or a return from `apply_entry`."""
 
     moment: float
     file: str
@@ -112,7 +113,7 @@ def until_completion(trace: Trace, start: float) -> Trace:
 
 
 def typical_path(traces: list[Trace]) -> Functions:
-    """Return the median call path, ranked by how often a path revisits a file.
+    """Rank the tasks' call paths by how often they revisit a file, and return the median path.
 
     The path includes only functions that ran for every task, which excludes timers and heartbeats.
     """

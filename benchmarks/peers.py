@@ -144,7 +144,8 @@ def run_client(
         cwd=cluster.directory,
         env={**os.environ, "PYTHONPATH": str(BENCHMARKS)},
         stdout=subprocess.PIPE,
-        process_group=0,  # Otherwise Ctrl-C would interrupt the client twice.
+        # Without its own process group, the client would get both Ctrl-C and the SIGTERM below.
+        process_group=0,
     ) as client:
         try:
             output, _ = client.communicate()

@@ -1,11 +1,11 @@
-"""Measure the replica: three processes that sync every write, without the gateway.
+"""Measure replication alone: three node processes that sync every write and serve no HTTP.
 
     python benchmarks/replica.py --json
     python benchmarks/replica.py --only single_p50_ms outstanding_100_per_second --machine noop
 
-Each key is measured with the real state machine and with one that does nothing (`noop`). README.md
-in this directory explains each key. The program prints JSON to stdout. Its exit status is 0 if all
-measured targets are met, otherwise 1.
+Each measurement runs with the real state machine and with one that does nothing (`noop`). README.md
+in this directory explains each key of the output. The program prints JSON to stdout. Its exit
+status is 0 if all measured targets are met, otherwise 1.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Three nodes of the replica benchmark as processes, optionally with relays between them."""
+"""Runs the three node processes of the replica benchmark, optionally with TCP relays in between."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class ReplicaCluster:
                     return
 
     def isolate(self, name: str) -> float:
-        """Drop all messages from and to *name*; return the time of the monotonic clock."""
+        """Drop all messages from and to *name*; return the current monotonic time."""
         for relay in self._relays_of(name):
             relay.drop()
         return time.monotonic()
@@ -169,7 +169,7 @@ async def running(machine: str, *, is_relayed: bool = False) -> AsyncIterator[Re
 
 
 async def acknowledged(process: Process, *, timeout_seconds: float = 10.0) -> float:
-    """Write through *process* until a write is acknowledged; return the time."""
+    """Retry a write on *process* until it is acknowledged, and return the acknowledgement time."""
     async with asyncio.timeout(timeout_seconds):
         while True:
             try:

@@ -64,7 +64,8 @@ class NoopStateMachine:
             max(state.now.wall_ms, wall_time_ms),
         )
         for command in commands[:1]:
-            # The leader repeats this command until the state has the new version.
+            # Do not ignore `RaiseVersion`: the leader would repeat it until the state has the new
+            # version.
             if isinstance(command, RaiseVersion):
                 state.machine_version = command.version
         return Applied((None,) * len(commands), ())
@@ -79,7 +80,7 @@ class NoopReplica(Replica):
 
 
 class Node:
-    """Each public method is an operation that the driver can call."""
+    """The parent process can call each public method as an operation."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -111,7 +112,7 @@ class Node:
         return {"at": time.monotonic(), "index": answered.index}
 
     async def reach(self, *, index: int, timeout_seconds: float) -> float:
-        """Wait until this node has applied *index*; return the time."""
+        """Wait until this node has applied *index*, and return the monotonic time at that point."""
         await self._replica.read(
             Count(),
             consistency=Consistency.STALE,
@@ -147,7 +148,7 @@ class Node:
         """Send reads and writes to this leader until it has stepped down.
 
         Returns:
-            The times of the last answered read or write, and of the step down.
+            When the node last answered a read or write, and when it stepped down.
         """
         served_at = [time.monotonic()]
         probes = [
@@ -156,7 +157,7 @@ class Node:
                 self._probe(lambda **o: self.propose(prefix=prefix, **o), served_at)
             ),
         ]
-        while self._replica.status().role is Role.LEADER:  # noqa: ASYNC110 - a replica has no event for it.
+        while self._replica.status().role is Role.LEADER:  # noqa: ASYNC110 - a replica has no step-down event to wait for.
             await asyncio.sleep(_POLL_SECONDS)
         deposed_at = time.monotonic()
         # Keep probing briefly, in case the node still answers requests after stepping down.
@@ -207,7 +208,7 @@ OPERATIONS = (
 
 
 async def main() -> None:
-    """Start the node with the given settings, and serve the driver's requests."""
+    """Start the node with the given settings, and serve the parent process's requests."""
     wanted = settings()
     replica_type = NoopReplica if wanted["machine"] == "noop" else Replica
     replica = await replica_type.start(

@@ -49,11 +49,11 @@ QUICK = Effort(
 
 @dataclass(slots=True, kw_only=True)
 class Result:
-    """The measured value of one key, its target, and the measurements it was computed from."""
+    """One result of a benchmark: its value, its target (`bar`), and the underlying measurements."""
 
     value: float
     bar: float | None = None
-    is_floor: bool = False  # The target is a minimum, not a maximum.
+    is_floor: bool = False  # True if the target is a minimum, False if it is a maximum.
     details: dict[str, Any] = field(default_factory=dict)
 
     def report(self) -> dict[str, Any]:

@@ -3,8 +3,8 @@
     python benchmarks/schedules.py
     python benchmarks/schedules.py --schedules 1000 --due 100
 
-README.md in this directory explains each key. The program prints JSON to stdout. Its exit status is
-0 if all targets are met, otherwise 1.
+README.md in this directory explains each key of the output. The program prints JSON to stdout. Its
+exit status is 0 if all targets are met, otherwise 1.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ PATIENCE_SECONDS = 60
 
 
 async def measure(schedules: int, due: int) -> Results:
-    """Create the schedules, and wait until the tasks of those that are due have run."""
+    """Create the schedules, of which *due* are due soon, and wait until their tasks have run."""
     os.environ["PYTHONPATH"] = str(ROOT)  # So that nodes find `benchmarks.task_cluster.step_timer`.
     async with task_cluster(node_program=("benchmarks.task_cluster.step_timer",)) as built:
         async with Client(built.urls) as client:

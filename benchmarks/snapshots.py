@@ -24,8 +24,8 @@ from comparison.workloads import fill, workers
 from benchmarks.results import Result, say
 from quorate import Client
 
-# `--snapshot-bytes` is this value times the number of tasks. That is high enough to prevent a
-# snapshot while the tasks are being submitted.
+# The nodes' `--snapshot-bytes` is set to this value times the number of tasks. That is high enough
+# to prevent a snapshot while the tasks are being submitted.
 LOG_BYTES_A_TASK = 300
 PADDING = "x" * 500_000
 SAMPLE_SECONDS = 0.05
@@ -76,7 +76,7 @@ async def measure(nodes: list[Node], tasks: int) -> list[Sample]:
 
 
 async def make_snapshots_due(nodes: list[Node]) -> None:
-    """Fill the log with large tasks that no worker takes."""
+    """Submit large tasks that no worker takes, until the log's size triggers a snapshot."""
     async with Client(f"http://{HOST}:{nodes[0].port}") as client:
         while not count_writers(nodes) and not count_finished():
             await client.submit("benchmark.padding", PADDING)

@@ -1,4 +1,4 @@
-"""Rates and latencies of the replica (medians of the repeats), and its processor use when idle."""
+"""Measures the replica's throughput and latency (as medians), and its processor use when idle."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def fdatasync_p50_ms(directory: Path, appends: int) -> float:
 
 
 async def measure_single(machine: str, effort: Effort) -> Results:
-    """Measure one proposal at a time, through the leader and through a follower."""
+    """Measure the latency of sequential proposals, on the leader and on a follower."""
     async with running(machine) as cluster:
         leader = await cluster.leader()
         follower = cluster.followers(leader)[0]
@@ -51,7 +51,7 @@ async def measure_single(machine: str, effort: Effort) -> Results:
 
 
 async def measure_outstanding(machine: str, effort: Effort) -> Results:
-    """Measure the rate of a hundred proposers on the leader."""
+    """Measure the throughput of a hundred concurrent proposers on the leader."""
     async with running(machine) as cluster:
         leader = await cluster.leader()
         async with _profiled(cluster, effort, f"outstanding-{machine}", leader):
@@ -64,7 +64,7 @@ async def measure_outstanding(machine: str, effort: Effort) -> Results:
 
 
 async def measure_batches(machine: str, effort: Effort) -> Results:
-    """Measure submissions of a thousand tasks each, two at a time."""
+    """Measure the throughput of batches of a thousand tasks, with two batches in flight."""
     async with running(machine) as cluster:
         leader = await cluster.leader()
         loads = [

@@ -24,14 +24,14 @@ class Counter(SyncObj):
         self.__counter = 0
 
     @replicated
-    def add(self, payload: bytes) -> int:  # noqa: ARG002 - the payload is only replicated.
+    def add(self, payload: bytes) -> int:  # noqa: ARG002 - the payload is replicated, but never used.
         """Count one command."""
         self.__counter += 1
         return self.__counter
 
 
 class Node:
-    """Each public method is an operation that the driver can call."""
+    """The parent process can call each public method as an operation."""
 
     def __init__(self, counter: Counter) -> None:
         self._counter = counter
@@ -89,7 +89,7 @@ class Node:
 
 
 async def main() -> None:
-    """Start the node with the given settings, and serve the driver's requests."""
+    """Start the node with the given settings, and serve the parent process's requests."""
     wanted = settings()
     counter = Counter(wanted["address"], wanted["partners"], wanted["journal"])
     node = Node(counter)

@@ -2,8 +2,8 @@
 
 Each round begins with a cluster of the released version. Its nodes are restarted one by one. Then
 the cluster is upgraded to the current version, downgraded, and restarted again. Meanwhile, clients
-of both versions send requests. There are plain restarts at the beginning and at the end, because
-the state grows during a round.
+of both versions send requests. The plain rolling restart is measured both at the beginning and at
+the end, because the state grows during a round.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Waits = dict[str, list[float]]
 
 
 async def measure(rounds: int) -> Waits:
-    """For each kind of phase, the longest wait of every round, in seconds."""
+    """Run the rounds. Return the clients' longest wait in each phase, in seconds, by phase name."""
     waits: Waits = defaultdict(list)
     with tempfile.TemporaryDirectory(prefix="quorate-upgrade-") as directory:
         root = unpack(Path(directory) / "released")
@@ -62,7 +62,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     rounds = parser.parse_args().rounds
-    # The released version is not compiled. For a fair comparison, the current one is not either.
+    # The released version runs as plain Python. For a fair comparison, do not use the compiled
+    # modules of the current version.
     os.environ[INTERPRETED] = "1"
     try:
         waits = asyncio.run(measure(rounds))

@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 from collections import Counter
 
-# How many buckets there are between a duration and e (2.718) times this duration. Durations are
-# therefore accurate to about 0.1 %.
+# A duration's bucket is its natural logarithm times this number, rounded. Durations are therefore
+# accurate to about 0.1 %.
 BUCKETS_PER_E = 1_000
 
 

@@ -16,7 +16,7 @@ from comparison import task_log
 from comparison.processes import HOST
 from nats.js import api
 
-NAME = "tasks"  # The name of the stream, of its subject and of its consumer.
+NAME = "tasks"  # The stream, its subject and its consumer all have this name.
 FETCH = 100
 TRIES = 100
 STREAM = api.StreamConfig(
@@ -81,7 +81,7 @@ async def work(port: int, fetch: int) -> None:
 
 
 async def _after_election(request: Callable[[], Awaitable[T]]) -> T:
-    """Repeat *request*, which fails until the nodes have elected a leader."""
+    """Retry *request*, because it fails until the nodes have elected a leader."""
     for _ in range(TRIES - 1):
         with suppress(nats.errors.Error):
             return await request()

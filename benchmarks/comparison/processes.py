@@ -25,7 +25,10 @@ T = TypeVar("T")
 
 
 class Processes(ExitStack):
-    """A group of processes that share a working directory. Leaving the context stops them."""
+    """A group of processes that share a working directory.
+
+    They are stopped when the `with` block ends.
+    """
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
@@ -58,7 +61,7 @@ class Processes(ExitStack):
         return process.pid
 
     def wait_for(self, what: str, find: Callable[[], T | None]) -> T:
-        """Call *find* until it returns a true value without an OSError, and return the value.
+        """Call *find* until it returns a true value, and return that value. An OSError is ignored.
 
         Raises:
             RuntimeError: a process exited; the message has the end of its output.
@@ -91,7 +94,7 @@ def in_new_directory() -> Iterator[Processes]:
 
 
 def clean_up_on_sigterm() -> None:
-    """Treat SIGTERM like Ctrl-C, so that it leaves no process behind."""
+    """Treat SIGTERM like Ctrl-C, so that child processes are stopped before this one exits."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
@@ -109,13 +112,14 @@ def cpu_seconds(pid: int) -> float:
 def resident_bytes(pid: int) -> int:
     """The resident memory of the largest process among *pid* and its descendants.
 
-    Adding them up would double-count the memory that a forked process shares with its parent.
+    Adding up all processes would double-count the memory that a forked process shares with its
+    parent.
     """
     return max(int(status[21]) for status in _statuses(pid)) * os.sysconf("SC_PAGE_SIZE")
 
 
 def _statuses(pid: int) -> Iterator[list[str]]:
-    """For a process and each descendant, the fields of proc_pid_stat(5) after the name."""
+    """Yield the fields of /proc/PID/stat that follow the name, for *pid* and each descendant."""
     with suppress(FileNotFoundError, ProcessLookupError):  # A child may exit at any time.
         yield Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         for child in children(pid):

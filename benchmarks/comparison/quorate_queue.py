@@ -1,4 +1,4 @@
-"""Quorate's client and handler. This file must also work with the released version."""
+"""Quorate's client and handler. They must also work with the released version of Quorate."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def note(_context: Context, number: int, _data: str) -> int:
 
 
 class Queue:
-    """Implements `workloads.Queue`. The first port is the leader's."""
+    """Implements `workloads.Queue`. The first of *ports* belongs to the leader."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         self._urls = [f"http://{HOST}:{port}" for port in ports]

@@ -23,7 +23,8 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2)
 class Queue:
     """Implements `workloads.Queue`. The first node declares the queue, and so becomes its leader.
 
-    pika is faster than aio-pika, but its blocking client waits for only one confirm at a time.
+    Both client libraries are used: pika is faster, but its blocking client waits for only one
+    publisher confirm at a time, so concurrent submissions use aio-pika.
     """
 
     def __init__(self, ports: Sequence[int]) -> None:
@@ -39,7 +40,8 @@ class Queue:
         self._exchange = (await self._connection.channel(publisher_confirms=True)).default_exchange
 
     async def close(self) -> None:
-        self._confirmed.queue_delete(NAME)  # The next round uses the same nodes.
+        # Delete the queue, because the next round reuses these nodes.
+        self._confirmed.queue_delete(NAME)
         self._blocking.close()
         await self._connection.close()
 

@@ -1,4 +1,4 @@
-"""Turns the rounds of a comparison into medians, ratios with targets, and Markdown tables."""
+"""Summarizes the rounds of a comparison: computes medians, checks targets, formats tables."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SYSTEMS = {
     "nats": "NATS",
     "released": "released Quorate",
 }
-# The title and the number format of each workload's figure.
+# The column title and the number format for each result of a workload.
 COLUMNS = {
     ("single", "value"): ("one at a time /s", ",.0f"),
     ("callers", "value"): ("64 callers /s", ",.0f"),
@@ -106,8 +106,8 @@ def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
         try:
             value = medians["quorate"][workload][figure]
             if other is not None:
-                # The brokers have no slot setting, so Quorate's `drain_default` is compared with
-                # their `drain`.
+                # RabbitMQ and NATS have no setting for worker slots, so Quorate's result for the
+                # workload `drain_default` is compared with their result for `drain`.
                 value /= medians[other][workload.removesuffix("_default")][figure]
                 name += f", ratio to {SYSTEMS[other]}"
         except KeyError:

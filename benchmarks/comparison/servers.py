@@ -26,7 +26,8 @@ FIRST_PORT = 17_000
 # Bypass Debian's wrapper script in PATH, which would run RabbitMQ with the system service's user
 # account and directories.
 RABBITMQ_DIRECTORY = "/usr/lib/rabbitmq/bin"
-# By default, idle Erlang threads spin. This takes processor time from other nodes on the host.
+# Turn off the busy-waiting of idle Erlang threads, which would take processor time from the other
+# nodes on the host.
 ERLANG_FLAGS = "+sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}"
 
 
@@ -70,7 +71,7 @@ def get(port: int, path: str) -> Any:
 
 
 def start_nats(processes: Processes) -> list[Node]:
-    """Start nodes with JetStream. Each node is named after its port for clients."""
+    """Start nodes with JetStream. Each node's name is the number of its client port."""
     places = _reserve(processes, NODES)
     routes = ",".join(f"nats://{place.raft}" for place in places.values())
     nodes = []

@@ -1,4 +1,4 @@
-"""What a task does in every system: it appends its number and the time to a file."""
+"""The benchmark task, the same in every system: it appends its number and start time to a file."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def count() -> int:
 
 
 def start_times() -> dict[int, float]:
-    """When each task started, by the monotonic clock that all processes of a host share."""
+    """The start time of each task, on the monotonic clock that all processes of a host share."""
     size = count() * _RECORD.size
     return dict(_RECORD.iter_unpack(_FILE.read_bytes()[:size]))
 

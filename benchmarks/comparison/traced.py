@@ -1,6 +1,7 @@
-"""Runs the command `quorate` of a source tree and records its calls: `traced.py SOURCE ARGUMENTS`.
+"""Runs `quorate` from a source tree and records its function calls.
 
-The first SIGUSR2 starts the recording. The second one writes it to the file `PID.calls`.
+Usage: `traced.py SOURCE ARGUMENTS`. The first SIGUSR2 starts the recording. The second SIGUSR2
+writes the recorded calls to the file `PID.calls`.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def write(*_arguments: object) -> None:
     rows = []
     for moment, code, event in calls:
         file = code.co_filename.removeprefix(f"{source}/").removeprefix("quorate/")
-        # Lambdas and comprehensions have names in angle brackets.
+        # Skip lambdas and comprehensions, whose names are in angle brackets.
         if file.startswith(PARTS) and not code.co_name.startswith("<"):
             rows.append((moment, file, code.co_qualname, event))
     draft = Path(f"{os.getpid()}.draft")

@@ -40,7 +40,7 @@ START_TASKS = 150
 START_INTERVAL_SECONDS = 0.02
 SETTLE_SECONDS = 0.3
 
-Figures = dict[str, float]  # The key `value` has a workload's main result.
+Figures = dict[str, float]  # A workload's results. The main one is under the key `value`.
 
 
 class Queue(Protocol):
@@ -54,12 +54,12 @@ class Queue(Protocol):
     async def submit(self, number: int) -> None: ...
 
     async def submit_alone(self, number: int) -> None:
-        """Like `submit`, for a single caller. It may block the event loop."""
+        """Like `submit`, but used when there is only one caller, so it may block the event loop."""
 
     async def submit_batch(self, numbers: range) -> None: ...
 
     async def fill(self, numbers: range) -> None:
-        """Add tasks in the fastest way. This is not timed."""
+        """Add tasks by the fastest method that the system has. This is not timed."""
 
     async def purge(self) -> None: ...
 
@@ -94,7 +94,7 @@ class Meter:
 
 @dataclass
 class Workloads:
-    """Has one method for each name in `WORKLOADS`. Each needs an empty queue."""
+    """Has one method for each name in `WORKLOADS`. Each method expects an empty queue."""
 
     queue: Queue
     nodes: list[int]  # Process ids.
@@ -175,7 +175,7 @@ async def fill(queue: Queue, tasks: int) -> None:
 
 @contextmanager
 def workers(queue: Queue, workload: str) -> Iterator[list[int]]:
-    """Start the workers, wait until a task has started, and provide their process ids."""
+    """Start the workers, wait until a task has started, and yield the workers' process ids."""
     task_log.clear()
     with Processes(Path.cwd()) as processes:
         pids = [

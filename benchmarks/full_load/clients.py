@@ -1,7 +1,8 @@
-"""The clients of the full-load benchmark, a separate process that is controlled over stdin.
+"""The clients of the full-load benchmark. They run in one process, controlled over stdin.
 
-Each client has one connection and submits its next task as soon as it has the answer, or after the
-time that the node asks it to wait. Slow readers read the node's responses much too slowly.
+Each client has one connection, and submits its next task as soon as it gets a response. If the node
+asks the client to wait, the client waits first. Additional clients, the slow readers, request large
+responses and deliberately read them very slowly.
 """
 
 from __future__ import annotations

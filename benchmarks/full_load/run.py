@@ -3,10 +3,11 @@
     python -m benchmarks.full_load.run
     python -m benchmarks.full_load.run --minutes 5 --clients 500
 
-Two thousand clients submit tasks without a pause. Other clients read responses much too slowly.
-Finished tasks accumulate until they reach the memory limit. After a third of the time, the disk of
-one node is full for a while. This part needs root, because the node gets its own file system. The
-program prints JSON to stdout. Its exit status is 0 if all targets are met, otherwise 1.
+Two thousand clients submit tasks without a pause. Other clients deliberately read their responses
+very slowly. Finished tasks accumulate until the nodes reach their memory limit. After a third of
+the run, the disk of one node is filled up for a while. Filling the disk needs root, because a
+separate file system is mounted for that node. The program prints JSON to stdout. Its exit status is
+0 if all targets are met, otherwise 1.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from benchmarks.results import Result, Results, say
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 
 MEMORY_BYTES_MAX = 200 << 20
-DISK_BYTES = 2 << 30  # The disk size of the node whose disk becomes full.
+DISK_BYTES = 2 << 30  # The size of the disk that is filled up during the run.
 SLOTS = 32
 WORKERS = 2
 SLOW_READERS = 100
@@ -91,9 +92,9 @@ class Run:
         say(f"  {sample.minute} min: {sample.resident_mib} MiB, {report['answers']}")
 
     def growth(self) -> float:
-        """The mean memory in the last quarter of the run, divided by that in the quarter before.
+        """The mean memory use in the last quarter of the run, divided by the third quarter's mean.
 
-        The result is the highest value of all nodes.
+        This ratio is computed for each node, and the highest one is returned.
         """
         quarter = max(1, len(self.samples) // 4)
         last, before = self.samples[-quarter:], self.samples[-2 * quarter : -quarter]
@@ -190,7 +191,7 @@ async def _fill_disk(run: Run, disk: Path) -> None:
 
 
 async def _counts(cluster: LocalCluster) -> tuple[int, int]:
-    """How many tasks were submitted, and how many were completed when the workers had finished."""
+    """Wait for the workers to finish, and return the numbers of submitted and completed tasks."""
     counts = (0, 0)
 
     async def are_finished() -> bool:

@@ -1,6 +1,7 @@
-"""Drives a state machine as a node does, with packed log entries, and times each step.
+"""Drives a state machine as a node does, with serialized log entries, and times each step.
 
-Times are the processor time of this thread, so that other programs on the host matter little.
+It measures the processor time of this thread, so other programs on the host hardly affect the
+results.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.node.runtime import Tidier
 
 ENTRY_COMMANDS = 100
-ENTRY_MS = 10  # Time between two entries, on the cluster's clock and the wall clock.
+ENTRY_MS = 10  # How far the cluster's clock and the wall clock advance with each log entry.
 PAYLOAD_BYTES = 100
 LEASE_MS = 10**12  # Long enough that the worker needs no heartbeats to keep its leases.
 RESULT = b"{}"
@@ -87,7 +88,7 @@ class Driver:
         return applied
 
     def tidy_at_times(self) -> None:
-        """Collect garbage at the same interval as a real node, but measured in processor time."""
+        """Collect garbage as often as a real node does, counting the interval in processor time."""
         if self._untidied_ns >= self._tidier.seconds * 1e9:
             self.timed("tidy", self._tidier.look)
             self._untidied_ns = 0

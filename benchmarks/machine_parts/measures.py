@@ -1,6 +1,6 @@
 """Measurements of the state machine alone: processor time and memory per task, longest call.
 
-No single call may take long, however many tasks it concerns.
+Every call to the state machine must be short, no matter how many tasks it affects.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def measure_speed(tasks: int) -> Results:
 
 
 def _pass_through(driver: Driver) -> dict[str, float]:
-    """Median microseconds per task for each step, while the number of tasks stays the same."""
+    """Median microseconds per task for each step, with a constant number of waiting tasks."""
     rounds: dict[str, list[float]] = defaultdict(list)
     for _ in range(ROUNDS):
         driver.taken_ns.clear()

@@ -1,6 +1,6 @@
 """The client of the task benchmark, a separate process that is controlled over stdin.
 
-It prepares its submissions before the measurement, and keeps a fixed number in progress.
+It prepares its submissions before the measurement, and keeps a fixed number of them in flight.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from benchmarks.waits import Waits
 from quorate.gateway import Client, Submission
 from quorate.gateway.wire.ids import new_id
 
-WAITING = "benchmark.waiting"  # A type that no worker serves.
+WAITING = "benchmark.waiting"  # A task type that no worker serves.
 DATA = "x" * 100
 KEYS = 100_000  # How many keys and tenants there are in submissions with flow control.
 TENANTS = 10_000
@@ -92,7 +92,10 @@ async def fill(urls: list[str], *, count: int, tasks: int, customers: int) -> di
 
 
 def _flow_control(number: int) -> dict[str, Any]:
-    """The options of a submission. Consecutive tasks have different keys and tenants."""
+    """The flow control options of task *number*.
+
+    Consecutive tasks have different keys and tenants.
+    """
     return {
         "key": f"key{number * 7 % KEYS}",
         "tenant": f"tenant{number * 13 % TENANTS}",
@@ -121,7 +124,7 @@ async def queue_up(
 
 
 async def complete(urls: list[str], *, count: int) -> dict[str, Any]:
-    """Resume the paused queue until at least *count* more tasks are completed."""
+    """Resume the paused queue, and pause it again once at least *count* more tasks complete."""
     async with Client(urls) as client:
         before = (await client.health())["completed_tasks"]
         cpu_start = time.process_time()
@@ -212,7 +215,7 @@ async def latencies(urls: list[str], *, count: int, per_second: float) -> dict[s
 
 
 async def _timed(work: Iterator[Work], outstanding: int) -> dict[str, Any]:
-    """Run all of *work*, *outstanding* at a time, and measure it."""
+    """Run and time all calls in *work*, with *outstanding* calls in flight at a time."""
     ready = list(work)
     shared = iter(ready)
     waits = Waits()

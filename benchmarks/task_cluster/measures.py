@@ -1,4 +1,4 @@
-"""Measurements of whole tasks: three nodes that sync every write, two workers and a client."""
+"""End-to-end measurements with three nodes that sync every write, two workers and a client."""
 
 from __future__ import annotations
 
@@ -117,17 +117,17 @@ async def task_cluster(
 
 
 async def measure_submit_sdk(effort: TaskEffort) -> Results:
-    """Measure 64 submissions at a time, over the single connection of `Client`."""
+    """Measure throughput with 64 submissions in flight over the single connection of `Client`."""
     return await _speed("submit_sdk_64_per_second", "submit_sdk", 5_000, effort)
 
 
 async def measure_submit_http(effort: TaskEffort) -> Results:
-    """Measure 64 submissions at a time, each over its own HTTP connection."""
+    """Measure throughput with 64 submissions in flight, each over its own HTTP connection."""
     return await _speed("submit_http_64_per_second", "submit_http", 2_000, effort)
 
 
 async def measure_batches(effort: TaskEffort) -> Results:
-    """Measure submissions of 500 tasks each, four at a time."""
+    """Measure the throughput of batches of 500 tasks, with four batches in flight."""
     async with task_cluster() as built:
         runs = [
             await built.ask(
@@ -199,7 +199,7 @@ async def measure_scale_up(effort: TaskEffort) -> Results:
 
 
 async def measure_cold_start(effort: TaskEffort) -> Results:
-    """Measure the time from starting the cluster's first process until a task's result."""
+    """Measure the time from starting the cluster's first process until a task's result arrives."""
     took = []
     for _ in range(effort.repeats):
         start = time.monotonic()

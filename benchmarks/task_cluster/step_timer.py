@@ -1,7 +1,8 @@
 """Run `quorate`, and report each long step of its event loop.
 
-A step is one call that the loop makes. Each line of the output has the wall time at the end of the
-step and its processor time in milliseconds. Only asyncio's own loop can be measured, not uvloop.
+A step is one callback that the loop runs. Each line of the output gives the wall time at which the
+step ended, and the step's processor time in milliseconds. Only asyncio's own loop can be measured,
+not uvloop.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import time
 LONG_MS = 5.0
 MARK = "step of the loop:"
 
-sys.modules["uvloop"] = None  # type: ignore[assignment] # Makes `find_spec` say that it is missing.
+sys.modules["uvloop"] = None  # type: ignore[assignment] # Hides uvloop from `find_spec`.
 _run = asyncio.events.Handle._run
 
 
