@@ -1,4 +1,4 @@
-"""The programs: a node, a worker, the command line, and QueueSync.
+"""Quorate's programs: the node, the worker, the command line, and the QueueSync request queue.
 
 Names are imported when they are first used, so that the command line starts fast.
 """
@@ -47,7 +47,7 @@ def __getattr__(name: str) -> Any:
     return getattr(importlib.import_module(home), name)
 
 
-if __name__ == "node":  # Programs written for Quorate 0.1.0 import it under this name.
+if __name__ == "node":  # Programs written for Quorate 0.1.0 import this package as `node`.
     from quorate import former_names
 
     _IS_FORMER_NAME = True

@@ -1,7 +1,8 @@
 """Regular backups: a node saves all data in a directory, and deletes its oldest backups there.
 
-Each node with such a directory makes its own backups, so they do not depend on one host. After a
-failure, the node continues: it logs the failure, shows it in the metrics, and tries again.
+Each node that has a backup directory makes its own backups, so that the backups do not depend on
+one host. If a backup fails, the node keeps running: it logs the failure, shows it in the metrics,
+and tries again.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from quorate.cluster.snapshots import copies
 from quorate.gateway.schema import timestamps
 from quorate.gateway.wire.ids import wall_ms
 
-RETRY_SECONDS = 60.0  # How long to wait after a failure, unless the interval is shorter.
+# The delay before retrying a failed backup, unless the backup interval is shorter.
+RETRY_SECONDS = 60.0
 LEADER_SECONDS = 60.0  # How long to wait for a leader, for example while all nodes start.
 SUFFIX = ".backup"
 _log = logging.getLogger(__name__)
@@ -51,13 +53,16 @@ class RegularBackups:
 
     @property
     def age_seconds(self) -> float:
-        """The age of this node's newest backup. If there is no backup, the node's uptime."""
+        """The age of this node's newest backup.
+
+        If there is no backup, this is the node's uptime.
+        """
         since_ms = self._began_ms if self._newest_ms is None else self._newest_ms
         return max(0, wall_ms() - since_ms) / 1000
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Make backups while the context is open. At its end, a backup in progress is cancelled."""
+        """Make backups until the `with` block ends, then cancel any backup in progress."""
         task = asyncio.create_task(self._run())
         try:
             yield
@@ -89,7 +94,7 @@ class RegularBackups:
         await asyncio.to_thread(self._delete_oldest)
 
     def _look(self) -> None:
-        """Create the backup directory and find the newest backup, even from before a restart.
+        """Create the backup directory and find the newest backup, which may predate a restart.
 
         Raises:
             StorageError: the folder cannot be created or read.
@@ -103,7 +108,7 @@ class RegularBackups:
             raise StorageError(f"cannot use {folder}: {error.strerror}") from error
 
     def _delete_oldest(self) -> None:
-        """Delete this node's oldest backups, and incomplete files of killed processes."""
+        """Delete this node's oldest backups, and incomplete files left by killed processes."""
         drafts = self._settings.directory.glob(f".{self._prefix}*.tmp")
         for path in (*self._present()[: -self._settings.keep], *drafts):
             path.unlink(missing_ok=True)

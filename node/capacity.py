@@ -8,11 +8,13 @@ import resource
 from quorate.gateway.server.admission import ConnectionLimit
 from quorate.node.memory import memory_bytes
 
-# Files reserved for the log, snapshots, other nodes, and connections that are not counted yet.
+# File descriptors reserved for the log, snapshots, connections to other nodes, and new client
+# connections that are not yet counted against the limit.
 FILES_RESERVED = 256
 CONNECTION_BYTES = 32 << 10  # Memory that an idle WebSocket uses.
 MEMORY_PART = 8  # Idle connections may take an eighth of the memory.
-_FILES_MACOS = 10_240  # macOS accepts no higher soft limit, though its hard limit is infinite.
+# The highest soft limit that macOS accepts, although it reports an infinite hard limit.
+_FILES_MACOS = 10_240
 
 
 def connection_limit(*, files_each: int = 1) -> ConnectionLimit:
@@ -26,10 +28,10 @@ def connection_limit(*, files_each: int = 1) -> ConnectionLimit:
 
 
 def raise_file_limit() -> int:
-    """Raise the soft limit of open files to the hard one. Returns the limit now in force.
+    """Raise the soft limit on open files to the hard limit, and return the resulting limit.
 
-    Shells and systemd set a soft limit of 1,024 for the sake of programs that use `select`. All
-    other programs must raise it themselves.
+    Shells and systemd set a soft limit of 1,024 for the sake of programs that use `select`. A
+    program that needs more files must raise the limit itself.
     """
     _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for files in (hard, _FILES_MACOS):

@@ -1,6 +1,6 @@
 """Configuration values: addresses, members, secrets, TLS files and free ports.
 
-It parses and validates; it reserves no ports.
+This module only parses and validates values. It finds free ports, but does not reserve them.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ class Address(NamedTuple):
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this host can reach the address. False for all names except localhost."""
+        """Whether only this host can reach the address.
+
+        Of all host names, only `localhost` counts as loopback.
+        """
         if self.host == "localhost":
             return True
         try:
@@ -144,7 +147,8 @@ def read_secret(path: Path | None) -> bytes | None:
             f" {SECRET_BYTES_MIN}: create one with `openssl rand -hex 32 > {path}`"
         )
     if secret.startswith(_MARKS):
-        # Keep the byte-order mark, because nodes that already run treat it as part of the secret.
+        # Do not strip the byte-order mark, because nodes that are already running treat it as part
+        # of the secret.
         _log.warning(
             "--secret-file %s begins with a byte-order mark, which is a part of the secret:"
             " copy the file to the other nodes as it is",
@@ -199,7 +203,8 @@ def is_free(host: str, port: int) -> bool:
     """Whether a server can listen on this port now. Another program may take it afterwards."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # Servers set this option too. Without it, a connection in TIME_WAIT would block the port.
+        # Set SO_REUSEADDR, as a server would. Without it, a connection in TIME_WAIT would block the
+        # port.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((host, port))

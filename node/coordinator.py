@@ -213,7 +213,7 @@ async def run_gateway(
 ) -> int:
     """Serve until SIGTERM or SIGINT, then finish the requests in progress.
 
-    *trust* has the files for TLS to the nodes.
+    *trust* names the TLS files for connections to the nodes.
 
     Raises:
         AddressUnavailable: the address cannot be bound.

@@ -32,9 +32,10 @@ def server_tls(
 def server_tls_credentials(
     *, http_tls_cert: Path | None, http_tls_key: Path | None, http_tls_client_ca: Path | None
 ) -> Credentials:
-    """The TLS files that this process uses for requests to nodes, without a token.
+    """The credentials for this process's requests to nodes: TLS files, but no access token.
 
-    If clients need a certificate, this process sends its HTTPS certificate by default.
+    If client certificates are required and none is configured, this process uses its own HTTPS
+    certificate as its client certificate.
     """
     given = replace(Credentials.given(), token=None)
     if http_tls_client_ca is None or given.client_cert is not None:

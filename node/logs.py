@@ -1,8 +1,8 @@
 """Logging to standard error, one line per record.
 
 `QUORATE_LOG=json` makes every line a JSON object. Line breaks inside a message or traceback are
-written as `\\n`, so that a line is always one whole record. Lines of a traced task or request end
-with the ids of its trace.
+written as `\\n`, so that a line is always one whole record. If a task or request is traced, its log
+lines end with the trace ids.
 """
 
 from __future__ import annotations
@@ -71,13 +71,15 @@ def configure_logging(process_name: str, *, level: str = "info") -> None:
 
     Lines that the process prints also appear at once, even if the output is not a terminal.
     """
-    if isinstance(sys.stdout, io.TextIOWrapper):  # A program may replace `stdout`.
+    # A program may have replaced `stdout` with another kind of object.
+    if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     wants_json = os.environ.get("QUORATE_LOG", "").lower() == "json"
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(JsonFormatter(process_name) if wants_json else LineFormatter(process_name))
     logging.basicConfig(handlers=[handler], level=level.upper(), force=True)
-    # One line per request would hide everything else; the gateway has metrics for requests.
+    # Turn off the access log, because a line per request would drown out all other messages. The
+    # gateway's metrics cover requests instead.
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
 
 

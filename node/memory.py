@@ -1,4 +1,4 @@
-"""Finds the memory that a node may use: the host's, or the limit of a container or systemd unit."""
+"""Finds how much memory is available: the host's RAM, or a container's or systemd unit's limit."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ DEFAULT_BYTES_CAP = 4 << 30  # Enough for about seven million tasks.
 def memory_bytes_default(*, nodes: int = 1) -> int:
     """Return a third of the host's or container's memory, divided by *nodes*; at most 4 GiB.
 
-    The rest is for snapshots and the log. The child process that writes a snapshot ends up with a
-    copy of most records. The log since the last snapshot is kept in memory too, and may grow to
-    half the size of the snapshot.
+    The rest is for snapshots and the log. Through copy-on-write, the forked process that writes a
+    snapshot ends up with its own copy of most records. The log since the last snapshot is kept in
+    memory too, and may grow to half the size of the snapshot.
     """
     return min(memory_bytes() // (3 * nodes), DEFAULT_BYTES_CAP)
 
@@ -28,9 +28,10 @@ def memory_bytes(root: Path = Path("/")) -> int:
 def _limit_files(root: Path) -> Iterator[Path]:
     """Yield the files with the limits of this process's control groups and all their parents.
 
-    `/proc/self/cgroup` has lines such as `0::/system.slice/quorate-node.service`, with a list of
-    controllers only under cgroup v1. In a container, this path may refer to the host. The
-    container's own limit is always in the root directory of the control groups.
+    `/proc/self/cgroup` has lines such as `0::/system.slice/quorate-node.service`. The middle field
+    is empty under cgroup v2, and lists controllers under v1. In a container, the path may be one
+    that exists only on the host. The container's own limit is always in the root directory of the
+    control groups.
     """
     try:
         lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()

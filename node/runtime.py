@@ -50,14 +50,15 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 TIDY_SECONDS = 0.1  # The usual interval between two collections.
 BUSY_TIDY_SECONDS = 0.025  # The interval while there are many new objects.
-YOUNG_MANY = 10_000  # From this number of new objects on, the shorter interval applies.
-YOUNG_MIN = 1_000  # With fewer new objects, the collection is skipped.
-LOOKS_MAX = 10  # With fewer than `YOUNG_MANY` new objects, a collection waits this many intervals.
+YOUNG_MANY = 10_000  # With at least this many new objects, the shorter interval applies.
+YOUNG_MIN = 1_000  # With fewer new objects than this, the collection is skipped.
+# With fewer than `YOUNG_MANY` new objects, collect only once in this many intervals.
+LOOKS_MAX = 10
 OLD_MAX = 10_000  # If more objects than this survive, they are frozen, which takes about 20 ms.
 
 
 class Tidier:
-    """Replaces automatic garbage collection. The caller calls `look` every `seconds`."""
+    """Replaces automatic garbage collection. Call `look` at intervals of `self.seconds`."""
 
     def __init__(self) -> None:
         self.seconds = TIDY_SECONDS
@@ -76,7 +77,8 @@ class Tidier:
         if young < YOUNG_MANY and self._looks < LOOKS_MAX:
             return  # Wait for more objects, so that a busy node visits each object only once.
         self._looks = 0
-        # Before objects are frozen, a full collection frees the cycles among the older ones too.
+        # If objects may be frozen now, run a full collection first, so that reference cycles among
+        # the survivors of earlier collections are freed too.
         is_full = self._old + young > OLD_MAX
         self._old += young - gc.collect(2 if is_full else 0)
         if self._old > OLD_MAX:
@@ -86,7 +88,7 @@ class Tidier:
 
 @contextmanager
 def tidied() -> Iterator[None]:
-    """Run a `Tidier` on the running loop inside the context."""
+    """Inside the `with` block, collect garbage from a timer on the running event loop."""
     timer = _Timer(Tidier())
     timer.plan()
     try:

@@ -21,7 +21,7 @@ _ALL = (*STOP_SIGNALS, signal.SIGHUP)
 def stop_signals() -> tuple[asyncio.Event, asyncio.Event]:
     """Return two events: one for the first SIGTERM or SIGINT, and one for any later signal.
 
-    These signals never end the process by themselves, so it can always clean up.
+    The signals only set these events and never end the process, so the process can always clean up.
     """
     asked, asked_again = asyncio.Event(), asyncio.Event()
 
@@ -59,7 +59,7 @@ def ignore_sigterm() -> None:
     """Ignore SIGTERM in this process, but not in those that it starts."""
 
     def ignore(_number: int, _frame: FrameType | None) -> None:
-        """Do nothing. Child programs would inherit SIG_IGN, but they do not inherit a handler."""
+        """Do nothing. Unlike SIG_IGN, a handler is not inherited by programs that we start."""
 
     signal.signal(signal.SIGTERM, ignore)
     _keep_from_forks()
@@ -87,7 +87,7 @@ def _handle(ask: Callable[[], None], asked: asyncio.Event) -> None:
 def _leave_terminal() -> None:
     """Discard further output if the terminal was closed.
 
-    Otherwise `print` would fail in handlers.
+    Otherwise `print` would fail in task handlers.
     """
     for output in (1, 2):
         state = select.poll()
@@ -99,7 +99,9 @@ def _leave_terminal() -> None:
 
 
 _ours: dict[signal.Signals, object] = {}  # Signal handlers that a forked child must reset.
-_masks = threading.local()  # Each thread has a signal mask, and several threads may fork at once.
+# The mask is saved per thread, because each thread has its own and several threads may fork at
+# once.
+_masks = threading.local()
 
 
 def _keep_from_forks() -> None:

@@ -20,7 +20,8 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 
-ENTRY_POINTS = "quorate.commands"  # Other packages, such as chaos, add commands to this group.
+# Other packages, such as `chaos`, add commands through this entry point group.
+ENTRY_POINTS = "quorate.commands"
 # Summaries of the commands from other packages, so that `quorate --help` need not import them.
 SUMMARIES = {
     "chaos": "Run fault-injection tests",
@@ -123,7 +124,7 @@ def run() -> int:
         return _complain(f"an argument is not UTF-8: {error.object!r}", status=2)
     except BrokenPipeError:
         _give_output_up()
-        return 0  # The reader, such as `head`, has stopped early.
+        return 0  # The program that reads the output, such as `head`, has closed the pipe.
     except OSError as error:
         if error.errno not in UNWRITABLE:
             raise
@@ -133,15 +134,17 @@ def run() -> int:
 
 def _prepare_output() -> None:
     if sys.stdout is None:
-        # Standard output is closed. Fill its descriptor with a read-only file, so that writes fail.
-        # Otherwise another file could get this descriptor later, and receive the output.
+        # Standard output is closed. Open /dev/null read-only to occupy its file descriptor, so that
+        # writes fail. Otherwise another file could get this descriptor later, and receive the
+        # output.
         sys.stdout = os.fdopen(os.open(os.devnull, os.O_RDONLY), "w")
     if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
-        sys.stdout.reconfigure(errors="backslashreplace")  # Standard error does this by default.
+        # Escape characters that the encoding lacks, as standard error does by default.
+        sys.stdout.reconfigure(errors="backslashreplace")
 
 
 def _run() -> int:
-    """Run the command. Click's own `main` would treat a closed pipe as a failure."""
+    """Run the command without Click's own `main`, which would treat a closed pipe as a failure."""
     if instruction := os.environ.get(COMPLETION_VARIABLE):
         return shell_complete(quorate, {}, "quorate", COMPLETION_VARIABLE, instruction)
     try:

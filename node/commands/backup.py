@@ -23,8 +23,8 @@ from quorate.node.commands.output import as_json
 def backup(*, file: Path, url: str, patience: float, wants_json: bool) -> int:
     """Save a consistent copy of all data as FILE, while the cluster runs.
 
-    The copy contains everything that was acknowledged before the command. An older FILE is replaced
-    at the end, once the new one is complete and checked.
+    The copy contains everything that was acknowledged before the command. If FILE already exists,
+    it is replaced only after the new copy is complete and verified.
     """
 
     async def work(client: Client) -> int:
@@ -41,13 +41,13 @@ def backup(*, file: Path, url: str, patience: float, wants_json: bool) -> int:
 @click.option(
     "--data",
     type=click.Path(path_type=Path),
-    help="Data directory to make; it must be empty or missing.",
+    help="Data directory to create; if it exists, it must be empty.",
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
 def restore(*, file: Path, data: Path | None, is_check: bool) -> int:
-    """Make the data directory of one node of a new cluster from the backup FILE.
+    """Restore the backup FILE into a data directory, from which a new cluster can start.
 
-    Start that node with this directory, and all other nodes with empty directories.
+    Start one node with this directory, and all other nodes with empty directories.
     """
     if is_check is (data is not None):
         raise click.UsageError("give either --data or --check")

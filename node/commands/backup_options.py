@@ -14,7 +14,11 @@ from quorate.node.commands.options import SECONDS_MAX, Number, option
 
 
 def backup_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the options. The command gets them as `backups`, which is None without a directory."""
+    """Add the backup options to a command.
+
+    The command receives them in one argument, `backups`, which is None if `--backup-dir` is not
+    given.
+    """
 
     @option(
         "--backup-dir",

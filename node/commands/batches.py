@@ -1,4 +1,4 @@
-"""Turn the records of a file into batches of tasks, but send nothing. Each batch is one request."""
+"""Groups the records of a file into batches of tasks, one per request. It sends nothing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable, json_records, rows_or_json_records
 
-BATCH_BYTES_MAX = 1 << 20  # The total size of a batch's tasks.
+BATCH_BYTES_MAX = 1 << 20  # The limit for the total size of a batch's tasks.
 
 Task = dict[str, Any]
 PlacedTask = tuple[str, Task]  # A task's location in the file (such as `line 3`), and the task.
@@ -26,7 +26,7 @@ class Batch(NamedTuple):
 
 
 def whole_tasks(file: Iterable[bytes]) -> Iterator[PlacedTask]:
-    """Yield each task of a file whose records have the form of `POST /tasks`.
+    """Yield the tasks of a file in which each record is a request body for `POST /tasks`.
 
     Raises:
         Unreadable: a record is not a JSON object.
@@ -53,7 +53,10 @@ def tasks_of_type(
 
 
 def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:
-    """Yield each batch as soon as it is full. Tasks have ids, so that retries are safe."""
+    """Yield each batch as soon as it is full.
+
+    The tasks already have ids, so a batch can safely be sent twice.
+    """
     batch, size = Batch([], []), 0
     for place, task in tasks:
         task_bytes = len(encode(task, Format.MSGPACK))

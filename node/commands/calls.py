@@ -24,7 +24,7 @@ def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[in
 
 
 class ListGroup(click.Group):
-    """A group of commands for one kind of record. The default command is `list`."""
+    """A command group, such as `quorate queues`, whose default subcommand is `list`."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         kwargs["invoke_without_command"] = True
@@ -77,7 +77,9 @@ wait_option = click.option(
 async def operated(
     client: Client, operation_id: str, done: str, *, waits: bool, wants_json: bool
 ) -> int:
-    """Wait for an operation and print how many tasks it changed. Without *waits*, print its id.
+    """Wait for an operation and print how many tasks it changed.
+
+    If *waits* is false, only print the operation's id.
 
     *done* says what happened to the tasks, for example `deleted`.
     """

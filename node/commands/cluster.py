@@ -41,8 +41,8 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
 def add(*, node_id: str, raft: str, url: str, patience: float, wants_json: bool) -> int:
     """Add the node with this ID and this Raft ADDRESS (host:port) to the cluster.
 
-    Start the node first, with all members and itself in --cluster. It becomes a member once it has
-    caught up with the log, which may take up to 60 seconds.
+    Start the new node first, with a --cluster option that lists all members and the new node. The
+    node becomes a member once it has caught up with the log, which may take up to 60 seconds.
     """
 
     async def work(client: Client) -> int:
@@ -63,8 +63,8 @@ def remove(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
         try:
             await client.call("remove_member", {"id": node_id})
         except RequestRefused as error:
-            # The node was a member and is now unknown. So an earlier attempt removed it, but the
-            # response was lost.
+            # If the node was a member before this command and is now unknown, an earlier attempt
+            # removed it and only the response was lost.
             if error.code != "member_unknown" or not was_member:
                 raise
         return await _changed(client, f"{node_id} is no longer a member", wants_json=wants_json)

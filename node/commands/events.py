@@ -104,9 +104,9 @@ def monitor(
 @click.argument("pattern", metavar="[PATTERN]", default="*")
 @client_options
 def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
-    """Show how many records of each kind the cluster stores, with a few names.
+    """Count the cluster's tasks, queues, workers and nodes, and show a few ids or names of each.
 
-    PATTERN selects kinds, for example 'tasks:*'.
+    PATTERN selects rows by their key, for example 'tasks:*'.
     """
 
     async def work(client: Client) -> int:
@@ -122,7 +122,7 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 def event_line(event: Object) -> str:
     """Return an event as text: cluster time in seconds, kind, and the fields that are set."""
     told = ("task_id", "queue", "worker_id", "attempt", "lease_token", "node", "error", "by")
-    # Nodes of earlier versions leave newer fields out.
+    # Nodes that run an older version do not send the newer fields.
     about = " ".join(f"{name}={_word(event[name])}" for name in told if event.get(name) is not None)
     return f"{event['time'] / 1000:10.3f}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
 
@@ -136,7 +136,10 @@ def command_line(entry: Object, command: Object) -> str:
 
 
 async def _show_entries(client: Client, index: int, *, wants_json: bool) -> tuple[int, bool]:
-    """Print log entries from *index* on. Return the next index, and whether its entry exists."""
+    """Print one page of log entries, starting at *index*.
+
+    Return the index of the next entry to print, and whether that entry already exists.
+    """
     try:
         page = await client.call("cluster_log", {"from": index, "limit": PAGE_ENTRIES})
     except EntriesGone as gone:
@@ -203,7 +206,10 @@ def _word(value: object) -> str:
 
 
 def _until_stopped(follow: Callable[[], Coroutine[Any, Any, None]]) -> int:
-    """Run *follow* until SIGTERM or SIGINT. Returns 0, as this is the normal end of a command."""
+    """Run *follow* until SIGTERM or SIGINT.
+
+    Return 0, because a signal is the normal way to stop it.
+    """
 
     async def work() -> int:
         await unless_set(stop_signal(), follow())

@@ -1,4 +1,4 @@
-"""Options that select tasks, for the commands that list or change many."""
+"""Filter options for the commands that list or change many tasks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _STATUS = click.option("--status", help="Only tasks with this status, for exampl
 _OPTIONS = (
     click.option("--queue", help="Only tasks in this queue."),
     click.option("--type", help="Only tasks of this type."),
-    click.option("--worker", help="Only tasks that the worker with this id runs or ran last."),
+    click.option("--worker", help="Only tasks whose current or last worker has this id."),
     click.option("--code-version", help="Only tasks whose last run used this version of the code."),
     click.option("--schedule", help="Only tasks that this schedule submitted."),
     click.option("--tenant", help="Only tasks of this tenant."),
@@ -27,7 +27,8 @@ _OPTIONS = (
     click.option("--text", help="Only tasks with this text in their data, result or error."),
     click.option(
         "--error",
-        help="Only tasks with this error, ignoring quoted text and words that contain digits.",
+        help="Only tasks with this error message. The comparison ignores quoted text and words"
+        " that contain digits.",
     ),
     click.option(
         "--created-after",

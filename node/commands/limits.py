@@ -37,15 +37,21 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
 
 @limits.command("set", short_help="Create or replace the limit NAME.")
 @click.argument("name")
-@click.option("--concurrency", type=COUNT, help="Units that all running tasks together may use.")
+@click.option("--concurrency", type=COUNT, help="Units that running tasks may use in total.")
 @click.option(
     "--rate", type=rate, metavar="COUNT/SECONDS", help="Units that tasks may use in a period."
 )
-@click.option("--burst", type=COUNT, help="Units that tasks may use at once after an idle period.")
+@click.option(
+    "--burst", type=COUNT, help="Units that tasks may use in a burst after an idle period."
+)
 @click.option("--per", type=click.Choice(["tenant"]), help="Give each tenant a separate limit.")
 @client_options
 def set_limit(*, name: str, url: str, patience: float, wants_json: bool, **options: Any) -> int:
-    """Create or replace the limit NAME. It applies to tasks submitted with that limit."""
+    """Create or replace the limit NAME.
+
+    It applies to tasks that are submitted with --limit NAME. Each task uses one unit of the limit,
+    unless its submission asks for more.
+    """
     add_burst(options, "rate", "burst")
 
     async def work(client: Client) -> int:
@@ -72,7 +78,7 @@ def show(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 @click.argument("name")
 @client_options
 def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
-    """Delete the limit NAME. Tasks that use this name are no longer limited by it."""
+    """Delete the limit NAME. Tasks that refer to it are no longer limited by it."""
 
     async def work(client: Client) -> int:
         await client.delete_limit(name)

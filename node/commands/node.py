@@ -46,7 +46,7 @@ from quorate.node.runtime import run
     "node_id",
     variable="QUORATE_ID",
     required=True,
-    help="Id of this node, one of those in --cluster.",
+    help="Id of this node; it must be listed in --cluster.",
 )
 @option(
     "--cluster",
@@ -105,7 +105,7 @@ from quorate.node.runtime import run
     type=Number(LEASE_SECONDS_MIN, SECONDS_MAX),
     default=15.0,
     show_default=True,
-    help="Seconds that a worker keeps its tasks without sending a heartbeat.",
+    help="Seconds without a heartbeat after which a worker loses its tasks.",
 )
 @option(
     "--election-seconds",
@@ -119,14 +119,14 @@ from quorate.node.runtime import run
     "--reports",
     variable="QUORATE_REPORTS",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory with reports of `quorate chaos`, which the dashboard lists.",
+    help="Directory with reports from `quorate chaos` to show in the dashboard.",
 )
 @backup_options
 @option(
     "--tokens-file",
     variable="QUORATE_TOKENS_FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="File with the tokens that HTTP requests need (TOML); read again when it changes.",
+    help="TOML file with the access tokens for the HTTP API; reloaded when it changes.",
 )
 @http_tls_options
 @memory_option

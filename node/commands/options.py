@@ -31,7 +31,7 @@ class Number(click.FloatRange):
         return number
 
 
-# Types of options. Click calls them with the text that was given.
+# Parsers for option values. Click calls them with the string that the user gave.
 
 
 def rate(written: str) -> dict[str, float]:
@@ -57,7 +57,7 @@ def share(written: str) -> tuple[str, int]:
 
 
 def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:
-    """Make an option that an environment variable can set too. The help names this variable."""
+    """Make an option that can also be set by an environment variable, which its help shows."""
     return click.option(*names, envvar=variable, show_envvar=True, **settings)
 
 
@@ -103,7 +103,7 @@ allowed_hosts_option = option(
     "--allowed-hosts",
     variable="QUORATE_ALLOWED_HOSTS",
     default="",
-    help="Host names that a reverse proxy on this host sends in the header Host, comma-separated.",
+    help="Host names that a reverse proxy on this host sends in the Host header, comma-separated.",
 )
 
 log_level_option = option(
@@ -121,7 +121,7 @@ _HTTP_TLS_OPTIONS = (
         "--http-tls-cert",
         variable="QUORATE_HTTP_TLS_CERT",
         type=_FILE,
-        help="Certificate for HTTPS (PEM); read again when it changes.",
+        help="Certificate for HTTPS (PEM); reloaded when it changes.",
     ),
     option(
         "--http-tls-key",
@@ -140,7 +140,7 @@ _HTTP_TLS_OPTIONS = (
 
 
 def http_tls_options(function: F) -> F:
-    """Add the options that `server_tls` takes."""
+    """Add the HTTPS options, whose values are passed to `server_tls`."""
     for add in reversed(_HTTP_TLS_OPTIONS):
         function = add(function)
     return function

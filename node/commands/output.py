@@ -25,7 +25,7 @@ def harmless(text: str) -> str:
 
 def as_json(value: Any) -> str:
     """Return one line of JSON. Bytes are encoded as in the HTTP API."""
-    # A terminal that does not use UTF-8 could not show all characters.
+    # Escape non-ASCII characters unless the output uses a Unicode encoding.
     is_unicode = "utf" in (sys.stdout.encoding or "utf-8").lower()
     return json.dumps(value, ensure_ascii=not is_unicode, default=_tagged)
 
@@ -50,9 +50,9 @@ def print_table(
 ) -> None:
     """Print each object as a line of JSON, or all of them as a table with these columns.
 
-    If the terminal is too narrow, times are shown without the date, and current tasks as a number.
-    If that is not enough, the columns in *least_first* are left out one by one. Piped output is
-    never shortened.
+    If the terminal is too narrow, times are shown without the date, and a worker's current tasks
+    are counted instead of listed. If that is not enough, the columns in *least_first* are left out
+    one by one. Piped output is never shortened.
     """
     if wants_json:
         for row in rows:

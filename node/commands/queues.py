@@ -34,7 +34,10 @@ LEAST_FIRST = ("blocked", "expired", "cancelled", "oldest_seconds", "scheduled",
 @client_options
 @click.pass_context
 def queues(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
-    """List the queues that have tasks or settings, or are paused. Count their tasks by status."""
+    """List the queues, with the number of their tasks in each status.
+
+    A queue is listed if it has tasks or settings, or is paused.
+    """
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 
@@ -50,25 +53,25 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
 
 @queues.command("set", short_help="Set the limits of the queue NAME.")
 @click.argument("name")
-@click.option("--max-concurrency", type=COUNT, help="How many of its tasks may run at once.")
+@click.option("--max-concurrency", type=COUNT, help="How many tasks may run at once.")
 @click.option(
     "--rate",
     type=rate,
     metavar="COUNT/SECONDS",
-    help="How many of its tasks may start in a period.",
+    help="How many tasks may start in a period.",
 )
+@click.option("--burst", type=COUNT, help="How many tasks may start at once after an idle period.")
 @click.option(
-    "--burst", type=COUNT, help="How many of its tasks may start at once after an idle period."
-)
-@click.option(
-    "--max-length", type=click.IntRange(1, LENGTH_MAX), help="How many of its tasks may wait."
+    "--max-length", type=click.IntRange(1, LENGTH_MAX), help="How many tasks may wait in the queue."
 )
 @click.option(
     "--weight",
     type=click.IntRange(1, WEIGHT_MAX),
-    help="How often workers take a task of this queue, compared with their other queues.",
+    help="This queue's relative share of a worker that serves several queues.",
 )
-@click.option("--tenant-concurrency", type=COUNT, help="How many tasks of each tenant may run.")
+@click.option(
+    "--tenant-concurrency", type=COUNT, help="How many tasks of each tenant may run at once."
+)
 @click.option(
     "--tenant-rate",
     type=rate,
@@ -93,7 +96,7 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
 def set_queue(
     *, name: str, reset: bool, url: str, patience: float, wants_json: bool, **options: Any
 ) -> int:
-    """Set the limits of the queue NAME. Settings that are left out are removed."""
+    """Set the limits of the queue NAME. Existing settings that you do not repeat are removed."""
     settings = {option: value for option, value in options.items() if value not in (None, ())}
     if reset == bool(settings):
         raise click.UsageError("give at least one setting, or only --reset")

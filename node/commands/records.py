@@ -1,7 +1,7 @@
 """Read the records of a file: JSON objects one per line, a JSON array, or CSV with a header.
 
-The usual variants from editors, spreadsheets and shells are accepted, such as UTF-16, or semicolons
-between columns. The caller decides what the records mean.
+It accepts the format variants that editors, spreadsheets and shells commonly write, such as UTF-16,
+or semicolons between columns. The caller decides what the records mean.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def _begins_json(line: Line) -> bool:
 
 
 def _lines(file: Iterable[bytes]) -> Iterator[Line]:
-    """Yield the lines in UTF-8 with their numbers, from the first line that is not blank.
+    """Yield each line as UTF-8, with its line number. Blank lines at the start are skipped.
 
     Lines are yielded as they are read. A file in UTF-16 or UTF-32 is read completely first.
     """
@@ -172,7 +172,8 @@ def _separator(header: str, number: int) -> str:
 def _names(cells: list[str], number: int) -> list[str]:
     names = [cell.strip() for cell in cells]
     while names and not names[-1]:
-        names.pop()  # Spreadsheets also save columns whose cells were deleted.
+        # Drop empty trailing columns, which spreadsheets save after their cells were deleted.
+        names.pop()
     for place, name in enumerate(names, start=1):
         if not name:
             raise Unreadable(f"line {number}: column {place} has no name")
@@ -184,6 +185,6 @@ def _names(cells: list[str], number: int) -> list[str]:
 def _row(names: list[str], cells: list[str], number: int) -> dict[str, str]:
     if any(cells[len(names) :]):
         raise Unreadable(f"line {number} has {len(cells)} values, the header has {len(names)}")
-    # An empty cell means that there is no value, so that a handler's default applies. Excel omits
-    # the separators at the end of a row whose last cells are empty.
+    # Leave out empty cells, so that the handler's default values apply. A row may be shorter than
+    # the header, because Excel omits the separators at the end of a row whose last cells are empty.
     return {name: cell for name, cell in zip(names, cells, strict=False) if cell}

@@ -1,8 +1,8 @@
 """`quorate cluster roll`: restart or upgrade all nodes, one after the other.
 
-The operator's own command restarts a node. This module decides the order, and continues only when
-the whole cluster is healthy again. It asks one node for the views of all nodes, so it does not need
-access to the others.
+Each node is restarted by a shell command that the operator supplies. This module decides the order,
+and continues only when the whole cluster is healthy again. It gets the status of all nodes through
+one node, so it needs no network access to the other nodes.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class Rolling:
             click.echo("`quorate cluster upgrade` enables the features of the new version")
 
     async def _check_role(self) -> None:
-        """Refuse a token that could not transfer leadership, before any node is restarted."""
+        """Before any restart, check that the access token is allowed to transfer leadership."""
         try:
             access = await self._client.call("access")
         except RequestRefused as error:
@@ -157,7 +157,8 @@ class Rolling:
 
         def not_restarted(nodes: Sequence[Node]) -> str | None:
             view = next(each.view for each in nodes if each.id == node.id)
-            # Nodes of version 0.1 do not say how long they have been running.
+            # Nodes of version 0.1 do not report their uptime, so they are assumed to have
+            # restarted.
             is_old = view is not None and view.get("uptime_seconds", 0) > clock.time() - began
             return f"{node.id} was not restarted by the --restart command" if is_old else None
 
@@ -242,7 +243,7 @@ async def _execute(command: str, *, timeout_seconds: float) -> None:
 
 
 def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:
-    """Refuse unknown ids, and a cluster that would not survive the restart of a node."""
+    """Raise `Stopped` if an id is unknown, or if the cluster would not survive a node's restart."""
     known = [node.id for node in nodes]
     for node_id in node_ids:
         if node_id not in known:

@@ -91,7 +91,7 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 
 @schedules.command()
 @click.argument("modules", metavar="MODULE...", nargs=-1, required=True)
-@click.option("--prune", is_flag=True, help="Also delete all other schedules of the cluster.")
+@click.option("--prune", is_flag=True, help="Delete schedules that MODULE does not define.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @client_options
 def apply(
@@ -122,7 +122,7 @@ def apply(
 async def _applied(
     client: Client, stated: Mapping[str, Stated], *, prune: bool, dry_run: bool
 ) -> AsyncIterator[tuple[str, str]]:
-    """Make each change, and yield the schedule's name and what has changed."""
+    """Create, update or delete the schedules, and yield each name with the change that was made."""
     for name, (task, options) in stated.items():
         changed = await client.put_schedule(name, task, dry_run=dry_run, **options)
         yield name, "unchanged" if changed["change"] == "none" else changed["change"]

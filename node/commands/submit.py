@@ -26,7 +26,7 @@ from quorate.node.commands.waiting import finished, wait_options
 
 
 class NotTaken(Exception):
-    """Some tasks were rejected. The message says why, and where they are in the file."""
+    """Some tasks were rejected. The message gives the reason and their location in the file."""
 
 
 @click.command()
@@ -67,11 +67,13 @@ class NotTaken(Exception):
 @click.option(
     "--key-on-failure",
     type=click.Choice(["continue", "hold"]),
-    help="Whether the next tasks with the same key run or wait if all attempts of this task fail.",
+    help="If all attempts of this task fail, later tasks with the same key either run (continue)"
+    " or wait (hold).",
 )
 @click.option(
     "--tenant",
-    help="Tenant of the task, for example a customer; the tenants of a queue take turns.",
+    help="Tenant of the task, for example a customer; a queue starts the tasks of its tenants in"
+    " rotation.",
 )
 @click.option(
     "--limit",
@@ -79,8 +81,8 @@ class NotTaken(Exception):
     type=share,
     metavar="NAME[=N]",
     multiple=True,
-    help="A limit that applies to the task, and how many of its units the task uses; can be "
-    "repeated.",
+    help="A shared limit (see `quorate limits`) of which the task uses N units, by default 1; can"
+    " be repeated.",
 )
 @click.option(
     "--unique",
@@ -90,10 +92,10 @@ class NotTaken(Exception):
 )
 @click.option(
     "--unique-key",
-    help="With --unique, tasks with the same --unique-key are equal, whatever their data.",
+    help="With --unique, tasks count as equal if they have this key, even if their data differs.",
 )
 @wait_options(
-    help="Wait for the task to end and print its result; exit status 1 unless it completed."
+    help="Wait for the task to end and print its result; exit with 1 if it did not succeed."
 )
 @client_options
 def submit(
@@ -215,7 +217,7 @@ def _places(batch: Batch) -> str:
 
 
 def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
-    """Yield the server's error messages. Positions in the batch become positions in the file."""
+    """Yield the server's error messages, with each task's location in the file, not its index."""
     for mistake in error.errors:
         index, _, field = mistake["field"].removeprefix("tasks[").partition("]")
         place = batch.places[int(index)] if index.isdecimal() else batch.places[0]

@@ -23,7 +23,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
-_all = click.option("--all", is_flag=True, help="All tasks to which the command applies.")
+_all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
 _dry_run = click.option(
     "--dry-run", is_flag=True, help="Change nothing, and print how many tasks would be changed."
 )

@@ -65,7 +65,7 @@ from quorate.node.local.up import UpSettings, run_up
     "--lease-seconds",
     variable="QUORATE_LEASE_SECONDS",
     type=Number(LEASE_SECONDS_MIN, SECONDS_MAX),
-    help="Seconds that a worker keeps its tasks without a heartbeat; default: 15, or 3 for --demo.",
+    help="Seconds without a heartbeat until a worker loses its tasks; default: 15, 3 with --demo.",
 )
 @memory_option
 @click.option(
@@ -104,8 +104,9 @@ def up(
         workers=workers,
         http_port=port,
         modules=modules,
-        # The demo may kill a node while it delivers a task. That task returns to its queue after
-        # one or two heartbeats. A short lease makes heartbeats more frequent, and so saves time.
+        # The demo may kill a node while that node is delivering a task to a worker. The task then
+        # returns to its queue after one or two heartbeats. A short lease makes heartbeats more
+        # frequent, so the demo waits less.
         lease_seconds=lease_seconds or (3.0 if wants_demo else 15.0),
         memory_bytes_max=memory_bytes_max,
         wants_demo=wants_demo,

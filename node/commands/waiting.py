@@ -1,4 +1,4 @@
-"""Wait for a task to end, and say on standard error what it waits for."""
+"""Wait for a task to end, and meanwhile print to standard error why it has not ended."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LATE_SECONDS = 1.0  # Extra time for the node's response to arrive after the tim
 
 
 def wait_options(*, help: str) -> Callable[[F], F]:  # noqa: A002 - As in `click.option`.
-    """Add the options `--wait`, with this help, and `--wait-timeout`."""
+    """Add the options `--wait` and `--wait-timeout`. *help* is the help text of `--wait`."""
     waits = option("--wait", "waits", variable="QUORATE_WAIT", is_flag=True, help=help)
     timeout = click.option(
         "--wait-timeout",
@@ -84,7 +84,7 @@ async def _reason(client: Client, task: Object) -> str:
 
 
 def _unserved(task: Object) -> str:
-    """Return a message with the type, queue and tags that no connected worker serves."""
+    """Return a message saying that no connected worker serves the task's type, queue and tags."""
     wanted = f"type {task['type']!r} from queue {task['queue']!r}"
     tags = f" with {', '.join(task['requires'])}" if task["requires"] else ""
     return f"no connected worker serves {wanted}{tags}"

@@ -50,7 +50,7 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     metavar="on|off",
     default="on",
     show_default=True,
-    help="Fetch short tasks before a slot is free, up to 50 ms worth of work.",
+    help="Prefetch up to 50 ms worth of short tasks while all slots are busy.",
 )
 @option(
     "--queues",
@@ -155,7 +155,7 @@ def serve(handlers: Iterable[Handler[..., Any]], settings: WorkerSettings) -> in
 
 
 def _restart() -> None:
-    """Run this command again in the same process, which ends all threads of its handlers."""
+    """Restart this command with `exec`, which also ends all handler threads."""
     finish()
     sys.stdout.flush()
     sys.stderr.flush()

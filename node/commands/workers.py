@@ -10,7 +10,8 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
-WHERE_GIVEN = ("blocked_slots", "code_version")  # Columns shown only if a worker has a value.
+# These columns are shown only if at least one worker has a value in them.
+WHERE_GIVEN = ("blocked_slots", "code_version")
 
 
 @click.group("workers", cls=ListGroup)

@@ -1,11 +1,11 @@
-"""One child process that runs a `quorate` command: start, output, signals and end.
+"""Starts a `quorate` command as a child process, reads its output, and signals or stops it.
 
 This module knows nothing about clusters.
 
 If the parent dies, even by SIGKILL, the kernel kills the child. This works only on Linux
 (PR_SET_PDEATHSIG); on other systems the children of a killed parent must be stopped by hand. The
-child announces its state, such as its address, through a pipe that the parent created, so that no
-other process can answer in its place.
+child reports facts such as its address through a pipe that the parent created. So the parent cannot
+mistake another process on the same port for its child.
 """
 
 from __future__ import annotations
@@ -56,7 +56,8 @@ def _take_over_pipe() -> None:
     if descriptor is None:
         return
     _announce_to = int(descriptor)
-    os.set_inheritable(_announce_to, False)  # Processes that a handler starts must not inherit it.
+    # Processes that a handler starts must not inherit the pipe.
+    os.set_inheritable(_announce_to, False)
     os.set_blocking(_announce_to, False)
 
 
@@ -65,7 +66,8 @@ def _take_over_pipe() -> None:
 PYTHON = (sys.executable, "-P", "-m")
 QUORATE = ("quorate",)
 PROGRAM = (*PYTHON, *QUORATE)
-# How long to read output after a process has ended. Its own children may keep the pipe open.
+# How long to read output after a process has ended. A limit is needed, because the process's own
+# children may keep the pipe open.
 REST_SECONDS = 1.0
 _CHUNK_BYTES = 64 * 1024
 _LINE_BYTES_MAX = 1024 * 1024  # Longer lines are split, to limit the memory that they need.
@@ -153,7 +155,8 @@ class Child:
         *program* replaces `quorate`. It is a module name, followed by any leading arguments.
         """
         announcements = Announcements()
-        # If asyncio created the pipe, it would not report the exit until the pipe is closed.
+        # Create the pipe here. With a pipe of its own, asyncio would not report the child's exit
+        # until that pipe is closed.
         output, write_end = os.pipe()
         try:
             process = await asyncio.create_subprocess_exec(
@@ -190,7 +193,10 @@ class Child:
 
     @property
     def status(self) -> int | None:
-        """The exit status, negative after a signal as in `subprocess`. None while it runs."""
+        """The exit status, or None while the process runs.
+
+        After a signal, it is negative, as in `subprocess`.
+        """
         return self._process.returncode
 
     @property

@@ -100,7 +100,7 @@ class LocalSettings:
 
 
 class LocalCluster:
-    """Nodes and workers as child processes; leaving the context stops all of them."""
+    """Runs nodes and workers as child processes, and stops them when the `with` block ends."""
 
     def __init__(self, settings: LocalSettings, listener: Listener | None = None) -> None:
         self.settings = settings
@@ -113,12 +113,14 @@ class LocalCluster:
             raft_port=settings.raft_port,
             until=reservations,
         )
-        self.children: dict[str, Child] = {}  # Running and ended processes, the latest per name.
-        self.given_up: dict[str, str] = {}  # For each node that `start` left out, the reason.
+        # The latest process with each name, whether it is running or has ended.
+        self.children: dict[str, Child] = {}
+        self.given_up: dict[str, str] = {}  # Maps each node that could not start to the reason.
         # Addresses of proxies between nodes: `detours["node1", "node2"]` is where node1 connects to
         # reach node2. Set them before `start`.
         self.detours: dict[tuple[str, str], str] = {}
-        # Overrides the program of a process, by name, for example to run another Quorate version.
+        # Maps a process name to the program to run instead of the default, for example to run
+        # another Quorate version.
         self.programs: dict[str, tuple[str, ...]] = {}
         self._ended_on_purpose: set[str] = set()
         self._last_lines: dict[str, str] = {}
@@ -154,8 +156,9 @@ class LocalCluster:
     async def start(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> None:
         """Start all nodes, wait until they listen, and then start all workers.
 
-        Workers start last, because they could otherwise connect to another program at a node's
-        address. A node with damaged data is left out if a majority of the nodes is undamaged.
+        Workers start last, because another program might be listening on a node's address, and they
+        would connect to it. If a node's data is damaged, the cluster starts without that node,
+        provided that a majority of the nodes is undamaged.
 
         Raises:
             ProcessDied: a node with undamaged data ended, or too few such nodes are left.
@@ -204,9 +207,9 @@ class LocalCluster:
     async def wait_ready(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> str:
         """Wait until all nodes agree on one leader and all workers are listed.
 
-        Processes that were killed on purpose do not count. Other programs on the same ports are not
-        mistaken for this cluster. A node must have announced that it listens, and a worker must be
-        listed with the session id that it announced.
+        Processes that were killed on purpose are ignored. To rule out other programs on the same
+        ports, each node must have told this process that it is listening, and the cluster must list
+        each worker under the session id that the worker reported to this process.
 
         Returns:
             The leader's name.

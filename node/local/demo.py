@@ -110,7 +110,10 @@ async def shown(client: Client, told: Mapping[str, object]) -> int:
 
 
 def curl_commands(urls: Sequence[str], type_: str) -> str:
-    """Return commands that users can paste into a terminal. A worker must serve *type_*."""
+    """Return commands that users can paste into a terminal.
+
+    *type_* must be a task type that a worker serves.
+    """
     url = urls[0]
     return f"""
 See it in a browser: {url}/

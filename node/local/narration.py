@@ -15,7 +15,8 @@ from typing import Any, Protocol
 from rich.console import Console
 from rich.text import Text
 
-# A log line as `node.logs` writes it. A terminal shows only the message, coloured by level.
+# Matches a log line in the format of `node.logs`. A terminal shows only the message, coloured by
+# level.
 _LOG_LINE = re.compile(r"^\S+Z (?P<level>[A-Z]+) \S+ \S+ (?P<message>.*)$")
 _BREAK = r"\n"  # How `node.logs` writes a line break.
 _STYLES = {"WARNING": "yellow", "ERROR": "bold red", "CRITICAL": "bold red"}
@@ -29,7 +30,7 @@ def is_routine(line: str) -> bool:
 
 
 def _without_traceback(message: str) -> str:
-    """Return the message with only the last line of its traceback. The log file has all lines."""
+    """Shorten the message's traceback to its last line. The log file keeps the whole traceback."""
     head, *lines = message.split(_BREAK)
     if not any(line.endswith("Traceback (most recent call last):") for line in lines):
         return message

@@ -2,7 +2,7 @@
 
 A node that was killed does not listen, but its ports must stay free until it is restarted. So a
 cluster reserves a TCP port by binding the UDP port of the same number, which Quorate does not use.
-If the program ends, the kernel ends the reservation.
+When the program exits, the kernel closes the UDP socket, which releases the reservation.
 """
 
 from __future__ import annotations

@@ -243,9 +243,9 @@ def _nodes_in(data: Path) -> int | None:
     """Return the number of nodes that the directory was created for, or None if it is new."""
     with contextlib.suppress(FileNotFoundError, ValueError, KeyError, TypeError):
         return int(json.loads((data / _FORM).read_text())["nodes"])
-    # The file is damaged, or missing because an older version made the directory. So count the
-    # nodes' directories instead. Skip a newly restored backup, because it can start a cluster of
-    # any size.
+    # The file with the number of nodes is damaged, or is missing because an older version made the
+    # directory. So count the nodes' directories instead. Do not count a directory that was just
+    # restored from a backup, because a cluster of any size can start from it.
     used = (entry for entry in data.iterdir() if entry.is_dir() and not is_unclaimed(entry))
     names = {entry.name for entry in used}
     numbers = (name.removeprefix("node") for name in names if name.startswith("node"))

@@ -93,13 +93,15 @@ class Coordinator(ABC):
         """Return the response to a request. If this raises, the client gets the error message.
 
         *client_socket* identifies the client; do not send on it. It is None if the client is
-        connected to another peer. No other request is handled while this runs.
+        connected to another coordinator. No other request is handled while this runs.
         """
 
     # Starting and stopping.
 
     def start(self) -> None:
-        """Start listening and return. Threads serve clients until `stop`, Ctrl-C or SIGTERM.
+        """Start listening and return at once.
+
+        Background threads serve clients until `stop`, Ctrl-C or SIGTERM.
 
         Raises:
             OSError: cannot bind the address.
@@ -159,7 +161,8 @@ class Coordinator(ABC):
     def queue_client_request(self, client_socket: socket.socket, client_address: Address) -> None:
         """Queue a client's requests and send the responses, until the client disconnects.
 
-        Each client has its own thread. An override can reject a client by returning.
+        Each client has its own thread. To reject a client, a subclass can override this method and
+        return at once.
         """
         while frame := frames.receive(client_socket, silence_seconds=SILENCE_SECONDS):
             if frame.kind is not Kind.REQUEST:
@@ -189,7 +192,7 @@ class Coordinator(ABC):
                 _log.exception("handling request %s failed", request.id)
                 self.fail_request(request, failure(error).error)
 
-    def Process_requests(self) -> None:  # noqa: N802 - The name in the original QueueSync.
+    def Process_requests(self) -> None:  # noqa: N802 - The original QueueSync library spells it this way.
         """Call `process_requests`. A subclass may override either method."""
         self.process_requests()
 
@@ -222,7 +225,7 @@ class Coordinator(ABC):
     # Threads.
 
     def _run(self, listener: Listener) -> None:
-        """Accept clients until `listener.ring` is called, then stop everything in order."""
+        """Accept clients until `listener.ring` signals a stop, then shut down in order."""
         handling = threading.Thread(
             target=self._handle, args=(listener,), name="requests", daemon=True
         )

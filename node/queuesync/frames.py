@@ -1,7 +1,7 @@
 """Frames: the messages between a worker and a coordinator on a TCP connection.
 
-A frame has a length (4 bytes), a kind, a request id and content. Its size and its transfer time are
-limited, so that a slow or hostile peer blocks only its own thread.
+A frame has a length (4 bytes), a frame type (`Kind`), a request id and content. A frame's size and
+transfer time are limited, so that a slow or hostile peer blocks only the thread that serves it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple
 from quorate.cluster.errors import QuorateError
 
 PROTOCOL = b"quorate-queuesync 1"
-DATA_BYTES_MAX = 1 << 20  # Limit for a request, and for a response.
+DATA_BYTES_MAX = 1 << 20  # The maximum size of a request or a response.
 FRAME_SECONDS = 10.0  # How long it may take to send or to receive a frame.
 NO_ID = "00000000-0000-0000-0000-000000000000"
 
@@ -122,7 +122,10 @@ def _format_id(id_bytes: bytes) -> str:
 
 
 def _exactly(peer: socket.socket, count: int, deadline: Deadline) -> bytes:
-    """Receive *count* bytes. Memory grows with the received data, not with the announced length."""
+    """Receive *count* bytes.
+
+    Memory is allocated as data arrives, not in advance for the length that the peer announced.
+    """
     content = bytearray()
     while len(content) < count:
         left_seconds = deadline.left_seconds

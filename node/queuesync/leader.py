@@ -1,9 +1,9 @@
-"""The leader's part of the replicated queue: it takes the requests, one at a time.
+"""The leader's part of the replicated queue: it takes requests from the queue, one at a time.
 
 The leader registers as a worker with a single slot in the replicated state machine. It then ends
-the session of the previous leader, whose unfinished request returns to the front of the queue. It
-offers its slot only when no other session is left, so that two coordinators never handle requests
-at the same time.
+the previous leader's worker session, which returns any unfinished request to the front of the
+queue. The leader asks for requests only when no other session is left, so that two coordinators
+never handle requests at the same time.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from quorate.gateway.wire.ids import new_id
 QUEUE = "queuesync"
 LOOK_SECONDS = 1.0  # How often a peer checks that it is still the leader while no events arrive.
 PAUSE_SECONDS = 0.1  # The pause after a failure.
-# A request that needs more deliveries than this is probably crashing the coordinators.
+# A request fails after this many deliveries, because it is probably crashing the coordinators.
 DELIVERIES_MAX = 10
 
 _log = logging.getLogger(__name__)
@@ -39,7 +39,10 @@ HandOut = Callable[[Lease, TaskView], None]
 
 
 class Leading:
-    """Hands out requests while this peer is the leader. Runs on the replica's event loop."""
+    """While this peer is the leader, passes requests to the thread that handles them.
+
+    Runs on the replica's event loop.
+    """
 
     def __init__(self, replica: Replica, watching: Watching, hand_out: HandOut) -> None:
         self._replica = replica
@@ -96,7 +99,7 @@ class Leading:
         await self._replica.propose(Offer(worker_id, 1, 1, is_standing=True))
 
     async def _hand_out_all(self, worker_id: str, bell: Bell) -> None:
-        """Hand out each lease once, until this peer loses leadership or its session ends."""
+        """Pass on each new lease, until this peer loses leadership or its session ends."""
         loop = asyncio.get_running_loop()
         newest = 0
         while self._leads() and self._is_active(worker_id):
@@ -122,7 +125,8 @@ class Leading:
             tokens = [
                 lease.token for lease in self._replica.machine.answer(WorkerLeases(worker_id))
             ]
-            with contextlib.suppress(QuorateError):  # The next heartbeat may succeed.
+            # Ignore a failure, because the next heartbeat may succeed.
+            with contextlib.suppress(QuorateError):
                 await self._replica.propose(
                     Heartbeat(worker_id, tuple(tokens), self._replica.node_id)
                 )

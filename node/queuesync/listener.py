@@ -27,7 +27,7 @@ Serve = Callable[[socket.socket, Address], None]
 
 
 class Listener:
-    """Listens as soon as it is created. Clients can connect, but wait until `run` accepts them."""
+    """Listens as soon as it is created. Connections stay in the backlog until `run` is called."""
 
     def __init__(
         self, host: str, port: int, *, clients_max: int, serve: Serve, updates: Updates
@@ -68,7 +68,10 @@ class Listener:
         self._listener.close()
 
     def close(self) -> None:
-        """Disconnect all clients. Responses that are being sent are completed."""
+        """Disconnect all clients.
+
+        Responses that are being sent get `FAREWELL_SECONDS` to finish.
+        """
         self.lock()
         with self._lock:
             clients = dict(self._clients)

@@ -1,7 +1,8 @@
 """Gives threads access to the replicated queue. The replica runs on a background thread.
 
 A program's main thread may end after `coordinator.start()` while other threads continue to serve.
-The standard library's thread pools then accept no more work, so the log has its own thread.
+The standard library's thread pools accept no more work after that, so the Raft log is written on a
+dedicated thread instead.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ T = TypeVar("T")
 
 
 class EnduringHost(RealHost):
-    """The real host, with a log thread that works after the main thread has ended."""
+    """A `RealHost` whose thread for log writes keeps working after the main thread has ended."""
 
     def open_log_thread(self) -> Executor:
         return EnduringThread()
@@ -150,12 +151,12 @@ class ReplicatedQueue:
         return None if self._is_closed else request
 
     def answer(self, request: Request, answer: Answer) -> None:
-        """Complete the request. Blocks while no leader can be reached."""
+        """Complete the request. This call blocks while no leader can be reached."""
         running = self._running.result()
         completing = asyncio.run_coroutine_threadsafe(
             running.shared.settle(request, answer), running.loop
         )
-        # If this peer is stopping, another one handles the request.
+        # The call is cancelled if this peer is stopping. Another peer then handles the request.
         with contextlib.suppress(CancelledError):
             if not completing.result():
                 _log.warning("request %s was also handled by another peer", request.id)
@@ -172,7 +173,8 @@ class ReplicatedQueue:
         self._thread.join()
 
     def _call_soon(self, callback: Callable[[], object]) -> None:
-        with contextlib.suppress(RuntimeError):  # The loop has failed, which is already logged.
+        # The event loop has failed, and that failure is already logged.
+        with contextlib.suppress(RuntimeError):
             self._running.result().loop.call_soon_threadsafe(callback)
 
     def _run(self) -> None:

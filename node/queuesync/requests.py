@@ -14,7 +14,8 @@ from quorate.cluster.errors import QuorateError
 
 Address = tuple[str, int]  # A client's host and port.
 
-REMEMBERED_MAX = 64  # How many answers are kept for repeated requests. Each has up to 1 MiB.
+# How many answers, of up to 1 MiB each, are kept in case a client repeats a request.
+REMEMBERED_MAX = 64
 
 
 class Answer(NamedTuple):
@@ -50,7 +51,9 @@ class RequestQueue(Protocol):
         """Start the queue. If the queue fails later, it calls *on_failure*."""
 
     def ask(self, request: Request) -> Future[Answer]:
-        """Add a request and return a future for its answer. A repeated id gets the same answer.
+        """Add a request and return a future for its answer.
+
+        A request with a known id gets the same answer as the earlier request.
 
         The future may raise AskLater or AnotherRequest.
         """
@@ -114,7 +117,10 @@ class MemoryQueue:
         asked.answer.set_result(answer)
 
     def close(self) -> None:
-        """Reject waiting requests with AskLater. The current one is still completed."""
+        """Reject waiting requests with AskLater.
+
+        The request that is being handled still completes.
+        """
         with self._changed:
             self._is_closed = True
             rejected = [self._open.pop(request.id) for request in self._waiting]

@@ -1,7 +1,8 @@
 """The queue that several coordinators share through a Raft log.
 
-Each request is a task in the replicated state machine, with the id that its client chose. If a
-client repeats a request through any peer, it is therefore the same task and gets the same answer.
+Each request is a task in the replicated state machine, with the id that its client chose. So if a
+client repeats a request, even through another peer, the request maps to the same task and gets the
+same answer.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from quorate.node.config import parse_address
 from quorate.node.queuesync.leader import QUEUE, Leading
 from quorate.node.queuesync.requests import AnotherRequest, Answer, AskLater, Request
 
-RETENTION_MS = 3_600_000  # How long answers are kept for repeated requests.
-QUORUM_SECONDS = 2.0  # After this time without a leader, clients are sent to another peer.
+RETENTION_MS = 3_600_000  # How long answers are kept in case a client repeats a request.
+QUORUM_SECONDS = 2.0  # After this time without a leader, clients are told to try another peer.
 _LOOK_SECONDS = 0.5
 
 _POLICY = Policy(max_attempts=1, retention_ms=RETENTION_MS)
@@ -39,7 +40,7 @@ class SharedQueue:
         self._hand_out = hand_out
         self._watching = Watching()
         self._leading = Leading(replica, self._watching, self._lease)
-        self._asked: dict[str, Request] = {}  # Open requests of clients connected to this peer.
+        self._asked: dict[str, Request] = {}  # Unanswered requests from this peer's clients.
         self._is_closed = False
 
     async def run(self) -> None:

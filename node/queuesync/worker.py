@@ -25,7 +25,8 @@ T = TypeVar("T")
 
 PATIENCE_SECONDS = 30.0  # How long to keep retrying. This is enough for an election plus a restart.
 CONNECT_SECONDS = 3.0
-# Disconnect after this time without a frame. Working coordinators send one every second.
+# Disconnect after this time without a frame. While a request waits, a healthy coordinator sends a
+# frame every second.
 SILENCE_SECONDS = 5.0
 PAUSE_SECONDS = 0.1  # The pause after each failure. An election takes about a second.
 
@@ -68,7 +69,7 @@ class Worker(ABC):
 
     @abstractmethod
     def run_worker(self) -> None:
-        """The worker's program. It sends requests with `query_coordinator`."""
+        """Override this with the worker's main code, which calls `query_coordinator`."""
 
     def start(self) -> None:
         """Connect, call `run_worker`, and disconnect.
@@ -104,8 +105,8 @@ class Worker(ABC):
 
         Raises:
             QueryFailed: the handler raised an exception, or the request was rejected.
-            CoordinatorUnreachable: no coordinator answered within `patience_seconds`. This time
-                starts again whenever a coordinator reports that the request is still waiting.
+            CoordinatorUnreachable: no coordinator answered within `patience_seconds`. This timeout
+                restarts whenever a coordinator reports that the request is still waiting.
         """
         if not isinstance(data, bytes | bytearray | memoryview):
             raise TypeError(f"a request must be bytes, not {type(data).__name__}")

@@ -31,7 +31,7 @@ from quorate.node.worker.worker import TaskWorker, WorkerSettings
 
 
 class MemoryHost(RealHost):
-    """The real host, with its disk replaced by memory."""
+    """A `RealHost` that stores its data in memory instead of on disk."""
 
     def open_storage(self, path: Path) -> Storage:
         return MemoryStorage(path)
@@ -185,7 +185,7 @@ async def _start(gate: Gate) -> tuple[Replica, web.AppRunner]:
     except BaseException:
         await gateway.cleanup()
         raise
-    # Enable all features now. By itself, a leader does that only after a delay.
+    # Enable all features now. Otherwise the leader would enable them only after a delay.
     await replica.propose(RaiseVersion(NEWEST_VERSION))
     open_app(app, replica)
     return replica, gateway

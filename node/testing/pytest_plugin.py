@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def quorate_cluster() -> Iterator[MemoryCluster]:
-    """A cluster with one node, in memory. Run handlers with `serve`, connect clients to `url`."""
+    """A cluster with one node, in memory.
+
+    Start workers with its `serve` method, and connect clients to its `url`.
+    """
     from quorate.node.testing.cluster import MemoryCluster  # noqa: PLC0415 - Keeps other tests fast.
 
     with MemoryCluster() as cluster:

@@ -1,4 +1,4 @@
-"""What a session tells its worker to do, such as to start a task or to switch to another node."""
+"""The actions that `Session` asks the worker to perform, such as starting a task."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ Action = Ask | Start | Stop | Joined | MoveOn
 
 
 class Calls:
-    """The actions that the worker has not taken yet, and the connection that calls are for."""
+    """The actions that the worker has yet to perform, and the number of the current connection."""
 
     def __init__(self) -> None:
         self.actions: list[Action] = []
@@ -61,6 +61,6 @@ class Calls:
     def ask(
         self, name: str, body: Object, token: int | None = None, *, after_seconds: float = NOW
     ) -> None:
-        """Add a call, unless there is no connection."""
+        """Queue a call to the node. Do nothing if there is no connection."""
         if self.is_connected:
             self.actions.append(Ask(name, body, after_seconds, token, self.connection))

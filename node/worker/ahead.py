@@ -1,7 +1,7 @@
-"""Decides how many tasks a worker leases ahead, based on how long its handlers took.
+"""Decides how many tasks a worker prefetches, based on how long its handlers took.
 
-A task that is *leased ahead* waits in the worker until a slot is free. This module reads no clock:
-the session measures the durations.
+A prefetched task (also called *leased ahead*) waits in the worker until a slot is free. This module
+reads no clock: the session measures the durations.
 """
 
 from __future__ import annotations
@@ -11,15 +11,17 @@ from typing import Final
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX
 
 WORK_SECONDS: Final = 0.05  # The worker asks for as many tasks as it can start in this time.
-WAIT_SECONDS_MAX: Final = 0.1  # If a task has waited this long, all waiting tasks are returned.
-RUN_SECONDS_MAX: Final = 0.025  # Types that take longer on average are not leased ahead.
-RUNS_MIN: Final = 16  # A type is leased ahead only after this many runs.
+# If a prefetched task has waited this long, all prefetched tasks go back to the cluster.
+WAIT_SECONDS_MAX: Final = 0.1
+# Task types whose average run takes longer than this are not prefetched.
+RUN_SECONDS_MAX: Final = 0.025
+RUNS_MIN: Final = 16  # A task type is prefetched only after this many measured runs.
 TASKS_MAX: Final = 512
 _GROWTH: Final = 4  # The worker asks for at most this many tasks for each run that it has measured.
 
 
 class _Runs:
-    """The runs of one task type since `Ahead` last calculated how many of these tasks to lease."""
+    """The count and total time of one task type's runs since its prefetch count was computed."""
 
     __slots__ = ("count", "seconds")
 
@@ -33,7 +35,8 @@ class Ahead:
 
     def __init__(self, slots: int, *, is_enabled: bool = True) -> None:
         self.wanted: dict[str, int] = {}
-        self.has_changed = False  # Whether `wanted` differs from the last offer.
+        # Whether `wanted` has changed since it was last sent to the cluster.
+        self.has_changed = False
         self._is_enabled = is_enabled
         self._slots = slots
         self._runs: dict[str, _Runs] = {}
@@ -60,7 +63,7 @@ class Ahead:
         self.has_changed |= self.wanted.get(type_, 0) != before
 
     def forget(self) -> None:
-        """Discard all measurements, and lease no tasks ahead until new runs are measured."""
+        """Discard all measurements, and stop prefetching until new runs are measured."""
         self.has_changed |= bool(self.wanted)
         self.wanted.clear()
         self._runs.clear()
@@ -70,8 +73,9 @@ class Ahead:
         if mean_seconds > RUN_SECONDS_MAX:
             return 0
         fitting = int(WORK_SECONDS * self._slots / mean_seconds)
-        # Each change of the number needs a new offer. To keep changes rare although durations vary,
-        # ask for fewer tasks than fit, and keep the old number if it is close enough.
+        # `fitting` is how many tasks the worker can start in `WORK_SECONDS`. Each change of the
+        # prefetch count must be sent to the cluster. To keep changes rare although run times vary,
+        # ask for fewer than `fitting` tasks, and keep the old count if it is close enough.
         if fitting // 2 <= before <= fitting:
             return before
         return min(fitting * 3 // 4, runs.count * _GROWTH, TASKS_MAX)

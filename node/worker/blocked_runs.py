@@ -1,6 +1,6 @@
-"""Runs that continue although their lease is lost, because Python cannot stop a thread.
+"""Tracks handlers that keep running after their lease is lost, as Python cannot stop a thread.
 
-Each blocks a slot of its worker until its handler returns.
+Each such handler blocks a slot of its worker until it returns.
 """
 
 from __future__ import annotations
@@ -11,12 +11,14 @@ log = logging.getLogger(__name__)
 
 
 class BlockedRuns:
-    """What a worker's heartbeats say about blocked slots, and when the worker should restart."""
+    """Tracks blocked slots across heartbeats, and decides when the worker should restart."""
 
     def __init__(self, restart_at: int | None) -> None:
         self._restart_at = restart_at  # Restart at this number of blocked slots; None: never.
-        self._seen: frozenset[int] = frozenset()  # The lease tokens at the last heartbeat.
-        self.lasting: frozenset[int] = frozenset()  # Tokens seen at two heartbeats in a row.
+        # The lease tokens of the runs that were blocked at the last heartbeat.
+        self._seen: frozenset[int] = frozenset()
+        # The lease tokens of the runs that were blocked at both of the last two heartbeats.
+        self.lasting: frozenset[int] = frozenset()
 
     @property
     def is_restart_due(self) -> bool:

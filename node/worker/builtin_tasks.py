@@ -1,4 +1,7 @@
-"""The built-in task types, for learning and testing. A worker without modules serves them."""
+"""The built-in task types, for learning and testing.
+
+A worker serves them if it is started without a handler module.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ SLEEP_SECONDS_MAX = 86_400
 
 @task("process")
 def process(_context: Context, data: Any) -> dict[str, Any]:
-    """Return a text's length and the text in upper case. Other data becomes JSON text first."""
+    """Return a string's length and its upper-case form.
+
+    Data that is not a string is first converted to JSON.
+    """
     text = data if isinstance(data, str) else json.dumps(data, ensure_ascii=False)
     return {
         "processed": data,

@@ -50,7 +50,10 @@ class Listener(Protocol):
 
 
 class WorkerConnection:
-    """Keeps one connection open. The worker's name selects the first node, to spread the load."""
+    """Keeps one connection open.
+
+    To spread the workers over the nodes, a hash of the worker's name selects the first node to try.
+    """
 
     def __init__(
         self,
@@ -120,7 +123,7 @@ class WorkerConnection:
         finally:
             self._connection = None
             self._listener.on_closed()
-            # Close in the background: a silent node must not delay the next connection.
+            # Close in the background: an unresponsive node must not delay the next connection.
             closing = asyncio.create_task(connection.close())
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)

@@ -20,8 +20,8 @@ class Progress:
     """The progress and the checkpoint of a task, each None if there is none.
 
     The cluster stores both as one value, which the next attempt gets. Without a checkpoint, this
-    value is the progress itself. With a checkpoint, it is an object with `checkpoint` and any
-    `progress`.
+    value is the progress itself. With a checkpoint, it is an object with the key `checkpoint` and,
+    if there is progress, the key `progress`.
     """
 
     shown: Any = None
@@ -67,7 +67,7 @@ class TaskLog(logging.LoggerAdapter[logging.Logger]):
 
 
 def _ignore(_value: Any) -> None:
-    """Do nothing. A context that was created without a cluster uses this function."""
+    """Do nothing. This is the default callback, for a context that a test creates."""
 
 
 _EVENT_LOCK = threading.Lock()
@@ -80,7 +80,8 @@ class Cancellation:
 
     def __init__(self) -> None:
         self._is_set = False
-        self._event: threading.Event | None = None  # Created by `wait`, which few handlers use.
+        # Created only when `wait` is called, because few handlers call it.
+        self._event: threading.Event | None = None
 
     def set(self) -> None:
         """Ask the handler to stop."""
@@ -110,12 +111,13 @@ class Context:
     type: str = ""
     queue: str = "default"
     attempt: int = 1
-    lease_token: int = 0  # Increases with each lease: pass it to storage as a fencing token.
+    # Increases with each lease, so your own storage can use it as a fencing token.
+    lease_token: int = 0
     meta: Mapping[str, str] = field(default_factory=dict)
     traceparent: str | None = None
     tracestate: str | None = None
     scheduled_for: datetime | None = None  # When the task was due, if a schedule submitted it.
-    last_checkpoint: Any = None  # The latest checkpoint of earlier attempts, None without one.
+    last_checkpoint: Any = None  # The last checkpoint that an earlier attempt saved, or None.
     cancelled: Cancellation = field(default_factory=Cancellation)
     on_progress: Callable[[Any], None] = _ignore
     on_checkpoint: Callable[[Any], None] = _ignore
@@ -137,7 +139,7 @@ class Context:
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.
 
-        The value is sent in the background. If the worker dies before it is stored, the next
+        The value is sent in the background. If the worker dies before the value is stored, the next
         attempt gets the previous checkpoint.
         """
         self.on_checkpoint(value)

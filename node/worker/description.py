@@ -20,10 +20,10 @@ class Description:
     tags: tuple[str, ...] = ()
     code_version: str | None = None
     options: Mapping[str, Object] | None = None  # Options by task type.
-    lease_ahead: bool = True  # This field is not in the registration: it affects only offers.
+    lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
 
     def registration(self, worker_id: str) -> Object:
-        """The body of the call `register`."""
+        """The body of the `register` call."""
         body: dict[str, object] = {
             "id": worker_id,
             "name": self.name,
@@ -39,10 +39,10 @@ class Description:
         return body
 
     def without(self, field: str | None) -> Description:
-        """Leave out the option that a path such as `options.images.resize.timeout` names.
+        """Return a copy without the option at *field*, such as `options.images.resize.timeout`.
 
-        All options are left out if *field* is None or names no type, because an old node refuses
-        them all.
+        If *field* is None or names no task type, all options are left out, because a node with an
+        older version accepts no options at all.
         """
         return replace(self, options=self._options_without(field or ""))
 

@@ -23,9 +23,10 @@ ATTRIBUTES_BYTES_MAX = 8_000  # The limit for all attributes together.
 ATTRIBUTE_CHARACTERS_MAX = 1_000
 ATTRIBUTES_MAX = 50
 NAME_CHARACTERS_MAX = 255
-_FRAMES = (50, 20, 8, 3, 1)  # Numbers of innermost frames to try, until the traceback fits.
+# A traceback is cut to each of these numbers of innermost frames in turn, until it is small enough.
+_FRAMES = (50, 20, 8, 3, 1)
 _PART_CHARACTERS_MAX = 2_000  # The limit for one frame, or for one exception's message.
-_LEVELS = 8  # The message to the cluster has at most this many nesting levels around an attribute.
+_LEVELS = 8  # In the message to the cluster, an attribute is nested at most this many levels deep.
 # The modules that call handlers.
 _CALLERS = frozenset(
     f"quorate.{name}"
@@ -43,7 +44,7 @@ Description = dict[str, Any]
 
 
 class RaisedInProcess(Exception):
-    """An exception in a handler's process, as that process has described it."""
+    """Carries the description of an exception that was raised in a handler's subprocess."""
 
     def __init__(self, description: Description) -> None:
         super().__init__(description["traceback"])
@@ -107,7 +108,7 @@ def _traceback(error: BaseException) -> str:
 
 
 def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) -> list[str]:
-    """The traceback's frames and messages, with the innermost frames of each exception."""
+    """The formatted traceback, with only the innermost *frames_max* frames of each exception."""
     try:
         told = traceback.TracebackException(type(error), error, frames, limit=-frames_max)
         return list(told.format())
@@ -123,7 +124,7 @@ def _shortened(part: str) -> str:
 
 
 def _attributes(error: BaseException) -> dict[str, Any]:
-    """The public attributes that are set, or the arguments if there are none.
+    """The exception's public attributes that are set or, if there are none, its `args`.
 
     A string that is the only argument is left out, because it is already the message.
     """
@@ -142,7 +143,7 @@ def _attributes(error: BaseException) -> dict[str, Any]:
 
 
 def _members(error: BaseException) -> Iterator[tuple[str, Any]]:
-    """The public attributes that are set, also those in slots, such as `errno`."""
+    """The public attributes that are set, including slot attributes such as `errno`."""
     slots = {
         name: getattr(error, name, None)
         for kind in type(error).__mro__
@@ -156,7 +157,7 @@ def _members(error: BaseException) -> Iterator[tuple[str, Any]]:
 
 
 def _plain(value: Any) -> Any:
-    """*value* itself if it is small and the cluster accepts it, otherwise the start of its text."""
+    """Return *value* if it is small and the cluster accepts it, else a truncated string form."""
     if not isinstance(value, str):
         try:
             packed = msgpack.packb(value)

@@ -32,8 +32,8 @@ from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.tasks import Handler, kept, kept_with_size
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
-# How many times workers try to start a task if the submitter has not checked its data. These tries
-# take about 15 seconds.
+# How many times workers try to start a task whose data the submitter did not check against the
+# handler's parameters. Together, these tries take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
 
 log = logging.getLogger(__name__)
@@ -134,8 +134,9 @@ class Run:
         if not running:
             return
         log.warning("task %s did not stop when cancelled: aborting it", self.context.task_id)
-        # The handler might ignore another cancellation too. Then the event loop could not close.
-        with contextlib.suppress(Exception):  # After the loss of the lease, errors do not matter.
+        # Close the coroutine, because the handler might ignore a second cancellation too, which
+        # would keep the event loop from closing.
+        with contextlib.suppress(Exception):  # The lease is lost, so errors no longer matter.
             work.get_coro().close()
         work.cancel()
         await asyncio.wait([work], timeout=END_SECONDS)
@@ -167,7 +168,10 @@ class Run:
         self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _continue(self, work: Coroutine[Any, Any, Any]) -> None:
-        """Run the coroutine of an async handler whose decorator is a plain function."""
+        """Run a coroutine that the handler returned.
+
+        This happens if a decorator wraps an async handler in a plain function.
+        """
         if self.context.is_cancelled:
             work.close()
             self._listener.on_outcome(self.context.lease_token, STOPPED)
@@ -186,14 +190,14 @@ class Run:
         return failed
 
     def _judge_start(self, failed: Failed) -> Failed:
-        """Fail a task without a retry if its data was unchecked and several tries to start it
-        failed.
+        """Turn repeated start failures into a final failure if nobody checked the task's data.
 
-        A program that submits a task through its own `@task` handler has checked the data, and the
-        submission names the argument. If the data does not fit this worker's handler, workers with
-        the program's version will probably start soon, so the cluster retries for ten minutes.
+        A program that submits a task through its own `@task` handler checks the data, and sets the
+        submission's `argument` field. If such data does not fit this worker's handler, the worker
+        probably runs another version of the program. Workers with the right version will probably
+        start soon, so the cluster retries for ten minutes.
 
-        Nobody has checked other data, for example from `curl`. A task with such data gets a few
+        Data from other sources, such as `curl`, is unchecked. A task with such data gets a few
         tries, because workers with another version may be connected. If all tries fail, the data is
         probably wrong, and the task fails without another retry, so that the sender soon notices
         the mistake.
@@ -222,8 +226,8 @@ class Run:
 class _Reporter:
     """Passes the progress and the checkpoints of a run to its listener, from any thread.
 
-    It is separate from `Run`, because a reference cycle with the context would keep the task's data
-    in memory until the next garbage collection.
+    It is separate from `Run` to avoid a reference cycle between the run and its context. Such a
+    cycle would keep the task's data in memory until the next garbage collection.
     """
 
     __slots__ = ("_listener", "_loop", "_token", "progress")
@@ -250,12 +254,14 @@ class _Reporter:
                 self._loop.call_soon_threadsafe(self._listener.on_progress, self._token, value)
 
 
-_PROGRESS_LOCK = threading.Lock()  # All runs share it, because each holds it only briefly.
+# One lock is enough for all runs, because each run holds it only briefly.
+_PROGRESS_LOCK = threading.Lock()
 
 
 async def _contain(call: Callable[[], Any]) -> Any:
     try:
-        # The coroutine is created here, so a run that is stopped earlier leaves none unawaited.
+        # Create the coroutine only here. If it were created earlier and the run were stopped before
+        # it began, the coroutine would never be awaited.
         return await call()
     except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
         raise exited(error) from error
@@ -282,10 +288,11 @@ def _in_thread(work: Callable[[], Any], *, name: str) -> asyncio.Future[Any]:
             result = variables.run(work)
         except SystemExit as raised:
             error = exited(raised)
-        except StopIteration as raised:  # Futures reject it, so convert it as in PEP 479.
+        # A future cannot hold a StopIteration, so convert it as in PEP 479.
+        except StopIteration as raised:
             error = RuntimeError("handler raised StopIteration")
             error.__cause__ = raised
-        except BaseException as raised:  # noqa: BLE001 - It is the task's outcome.
+        except BaseException as raised:  # noqa: BLE001 - Any exception fails the attempt.
             error = raised
         with contextlib.suppress(RuntimeError):  # The event loop is closed.
             loop.call_soon_threadsafe(finish, result, error)

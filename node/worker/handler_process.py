@@ -1,7 +1,8 @@
 """The process that runs handlers made with `process=True`, one task at a time.
 
 It receives tasks from the worker over a socket and returns their outcomes. It exits when the socket
-closes. The worker kills it to stop a task, so it must not hold anything that needs cleanup.
+closes. The worker stops a task by killing this process, so the process must not hold anything that
+needs cleanup.
 """
 
 from __future__ import annotations
@@ -41,12 +42,14 @@ log = logging.getLogger(__name__)
 
 def main(descriptor: int, process_name: str, level: str) -> None:
     """Run tasks until the worker closes its end of the socket."""
-    # A service manager may send SIGTERM to all processes. The worker decides when this one ends.
+    # A service manager may send SIGTERM to all processes. Ignore it, because the worker decides
+    # when this process ends.
     ignore_sigterm()
     hold_on_to_parent()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     with socket.socket(fileno=descriptor) as connection:
-        connection.set_inheritable(False)  # A child process of a handler must not keep it open.
+        # A handler's child process must not keep the socket open.
+        connection.set_inheritable(False)
         unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
         lock = threading.Lock()
         while chunk := connection.recv(_CHUNK_BYTES):
@@ -62,7 +65,8 @@ class _Reporter:
     """Sends the messages of one run to the worker.
 
     Each message contains the run's lease token. If a handler's thread outlives the run, the worker
-    ignores its messages. The lock prevents messages of several threads from being mixed.
+    uses the token to ignore that thread's messages. The lock prevents messages of several threads
+    from being mixed.
     """
 
     def __init__(self, connection: socket.socket, lock: threading.Lock, token: int) -> None:
@@ -107,17 +111,19 @@ def _run(
     arguments: dict[str, Any],
     trace: dict[str, str] | None,
 ) -> Outcome:
-    """Run the handler. *trace* has the span that the worker records for this run."""
+    """Run the handler. *trace* identifies the tracing span that the worker records for this run."""
     try:
         handler = _find(module, name)
-        handler.check(arguments)  # This process may have imported a newer version than the worker.
+        # Check again, because this process may have imported a newer version of the handler than
+        # the worker did.
+        handler.check(arguments)
         if trace is not None:
             start_tracing(WORKER, str(os.getpid()))
         with attached(trace or {}):
             return Completed(handler.function(context, **handler.read(arguments)))
     except SystemExit as error:
         return failure(exited(error))
-    except BaseException as error:  # noqa: BLE001 - It is the task's outcome.
+    except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
         return failure(error)
 
 

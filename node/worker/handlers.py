@@ -1,4 +1,4 @@
-"""Collects handlers by task type, also from the modules of a program."""
+"""Finds the handlers in a program's modules, and maps each task type to its handler."""
 
 from __future__ import annotations
 
@@ -74,8 +74,8 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
 def import_module(name: str) -> ModuleType:
     """Import a module of the user's program.
 
-    Many programs configure logging when they are imported. By default, this disables all existing
-    loggers, so enable Quorate's again: they log why tasks fail.
+    Many programs configure logging when they are imported. By default, that disables all existing
+    loggers. This function enables Quorate's loggers again, because they report why tasks fail.
     """
     is_new = name not in sys.modules
     module = importlib.import_module(name)
@@ -85,7 +85,7 @@ def import_module(name: str) -> ModuleType:
 
 
 def _is_same(one: Callable[..., Any], other: Callable[..., Any]) -> bool:
-    """Whether both are the same function. `using` creates several handlers of one function.
+    """Whether two handlers wrap the same function, as the copies from `Handler.using` do.
 
     If a program imports one file as two modules, such as `tasks` and `app.tasks`, each function in
     that file exists twice. The two copies count as the same function.
@@ -97,9 +97,10 @@ def _is_same(one: Callable[..., Any], other: Callable[..., Any]) -> bool:
 
 
 def _source(function: Callable[..., Any]) -> tuple[str, int] | None:
-    """The file and line of a function at the top of a module or class, or None for others."""
+    """The file and line at which a function is defined, or None if it is a nested function."""
     code = getattr(inspect.unwrap(function), "__code__", None)
-    if code is None or "<locals>" in code.co_qualname:  # One line may define several functions.
+    # A nested definition can create many functions, all with the same line.
+    if code is None or "<locals>" in code.co_qualname:
         return None
     return code.co_filename, code.co_firstlineno
 

@@ -1,8 +1,8 @@
 """Keeps a worker's session alive through a separate process, `heartbeat_process.py`.
 
-So heartbeats continue while a handler blocks the worker's event loop or holds the GIL, and the
-worker keeps its leases. If no process can be started, a thread sends the heartbeats. But a handler
-that holds the GIL also stops this thread.
+With a separate process, heartbeats continue even while a handler blocks the worker's event loop or
+holds the GIL, so the worker keeps its leases. If no process can be started, a thread sends the
+heartbeats. In that case, a handler that holds the GIL does stop the heartbeats.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ class Listener(Protocol):
         """Return how many slots cannot take tasks. Called before each heartbeat."""
 
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
-        """A heartbeat succeeded. *orders* has tasks to cancel, lost leases and whether to drain."""
+        """Handle the response to a successful heartbeat.
+
+        *orders* lists the tasks to cancel and the lost leases, and says whether to drain.
+        """
 
     def on_session_over(self, worker_id: str) -> None:
         """The worker's session has ended."""
@@ -53,7 +56,7 @@ class Listener(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Beat:
-    """The session to keep alive, and the interval."""
+    """The worker session to keep alive, and its heartbeat interval."""
 
     worker_id: str
     interval_seconds: float  # A third of the lease duration.
@@ -63,7 +66,8 @@ class Beat:
     def answer_seconds(self) -> float:
         """The timeout of a heartbeat. It leaves time to try another node before the lease ends.
 
-        If leases are longer than 10 s, a node that finds no leader answers 503 before the timeout.
+        A node that finds no leader answers 503 after 5 s. That answer arrives before this timeout
+        if the lease duration is more than 10 s.
         """
         return 1.5 * self.interval_seconds
 
@@ -103,7 +107,7 @@ class HeartbeatSender:
         self.leases.close()
 
     def prefer(self, url: str) -> None:
-        """Send heartbeats to the node at *url* first: the one that the worker is connected to."""
+        """Try the node at *url* first for heartbeats, because the worker is connected to it."""
         self._nodes.prefer(url)
         self._send_session()
 
@@ -170,7 +174,7 @@ class HeartbeatSender:
 
     def _send(self, **message: object) -> None:
         if self._link is not None:
-            with contextlib.suppress(OSError):  # The process has ended, which `_read` notices.
+            with contextlib.suppress(OSError):  # If the process has ended, `_read` will notice.
                 self._link.send(json.dumps(message).encode() + b"\n")
 
     def _read(self) -> None:
@@ -189,7 +193,7 @@ class HeartbeatSender:
             self._receive(*json.loads(line))
 
     def _replace(self) -> None:
-        """Start another process, or a thread if the last process could not even begin."""
+        """Start a new process, or a thread if the last process ended before sending any message."""
         has_begun = self._has_answered
         self._end()
         if self._can_use_process and not has_begun:
@@ -212,7 +216,7 @@ class HeartbeatSender:
 
 
 def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
-    """Start the process in its own session, so that only the worker gets Ctrl-C."""
+    """Start the process in its own Unix session, so that only the worker gets Ctrl-C."""
     descriptors = (link.fileno(), leases)
     return subprocess.Popen(  # noqa: S603 - Our own program.
         # Run it without `site` and the user's environment variables, which it does not need.

@@ -1,4 +1,4 @@
-"""The process that keeps a worker's session alive, also while a handler blocks the worker.
+"""The process that keeps a worker's session alive, even while a handler blocks the worker.
 
 `heartbeat.py` runs this file as a program. It imports only the standard library, so that it starts
 fast and needs little memory.
@@ -50,11 +50,12 @@ class HeartbeatLoop:
         self._tokens = memoryview(leases).cast(TOKEN_FORMAT)
         self._worker_pid = worker_pid
         self._rest = b""
-        self._session: Any = None  # The message of `HeartbeatSender`; None if no session is active.
+        # The session's settings as `HeartbeatSender` sent them; None if no session is active.
+        self._session: Any = None
         self._node = Node()
         self._ask_at = self._beat_at = math.inf
         self._is_answer_due = False
-        self._blocked_slots = 0  # The number in the worker's last answer.
+        self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
         self._is_reported_stuck = False  # The last heartbeat said that all slots are blocked.
 
     def run(self) -> None:
@@ -73,7 +74,7 @@ class HeartbeatLoop:
                 return
 
     def _listen(self, seconds: float) -> bool:
-        """Wait for messages of the worker; False if it has closed the socket."""
+        """Wait for messages from the worker. Return False if the worker has closed the socket."""
         self._link.settimeout(max(seconds, 0.001))
         try:
             chunk = self._link.recv(_CHUNK_BYTES)
@@ -111,7 +112,11 @@ class HeartbeatLoop:
             self._is_answer_due = True
 
     def _tell(self, *message: object) -> None:
-        """Send a message, unless the worker is stuck: unread messages could fill the socket."""
+        """Send a message to the worker.
+
+        While the worker is not answering, send only the message that its session is over, because
+        unread messages could fill the socket.
+        """
         if self._is_answer_due and message[0] != "over":
             return
         self._link.settimeout(None)
@@ -146,12 +151,14 @@ class HeartbeatLoop:
             status, answer = self._node.post(
                 place, body | {"blocked_slots": blocked}, seconds=seconds
             )
-            if status != _INVALID:  # Nodes of version 0.1 do not know the field.
+            # Nodes of version 0.1 reject `blocked_slots`. For them, send the heartbeat again
+            # without it.
+            if status != _INVALID:
                 return status, answer
         return self._node.post(place, body, seconds=seconds)
 
     def _is_settled(self, session: Any, status: int, answer: Any) -> bool:
-        """Handle a response. False if another node must be asked."""
+        """Handle a response. Return False if the heartbeat must be sent to another node."""
         if status == _ACCEPTED and "lost" in answer:
             self._tell("orders", session["worker_id"], answer)
         elif status == _FULL:  # The node is busy but working.
@@ -218,7 +225,7 @@ def exchange(
     content = response.read()
     try:
         answer = json.loads(content)
-    except ValueError:  # The response is not from a node, but for example from a proxy.
+    except ValueError:  # The response is not JSON, so it came from something else, such as a proxy.
         answer = None
     return response.status, answer if isinstance(answer, dict) else {}
 
@@ -226,7 +233,7 @@ def exchange(
 def connect(
     url: str, credentials: Mapping[str, str | None] = MappingProxyType({})
 ) -> http.client.HTTPConnection:
-    """Return a connection to the node at *url*, which opens with the first request."""
+    """Return a connection to the node at *url*. It is opened by the first request."""
     parts = urllib.parse.urlsplit(url)
     host = parts.hostname or ""
     if parts.scheme == "https":
@@ -239,7 +246,7 @@ def connect(
 
 
 def authorization(parts: urllib.parse.SplitResult, token: str | None = None) -> dict[str, str]:
-    """The header for the name and password in a URL; without them, the header for the token."""
+    """The Authorization header: Basic if the URL has a user name, else Bearer with *token*."""
     if parts.username is None:
         return {} if token is None else {"Authorization": f"Bearer {token}"}
     given = (parts.username, parts.password or "")
@@ -266,7 +273,8 @@ def describe(error: Exception) -> str:
 
 def main(link: str, leases: str, worker_pid: str) -> None:
     """Run as a child process of the worker, with two inherited file descriptors."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # A stopping worker still needs its leases.
+    # Ignore SIGTERM, because a worker that is shutting down still needs its leases renewed.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     loop = HeartbeatLoop(
         socket.socket(fileno=int(link)), mmap.mmap(int(leases), 0), worker_pid=int(worker_pid)
     )

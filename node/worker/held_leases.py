@@ -1,7 +1,8 @@
 """The leases that a worker holds, from their arrival until their outcome is reported.
 
-This part of the session does no I/O: it only adds actions. A lease has at most one call in
-progress, which keeps its reports in order.
+This part of the session does no I/O: it only queues actions for the worker to perform. A *report*
+is a call that sends a task's progress or outcome to the cluster. Each lease has at most one report
+in flight, so that its reports arrive in order.
 """
 
 from __future__ import annotations
@@ -18,22 +19,25 @@ from quorate.node.worker.outcomes import Completed, Outcome, unspeakable
 
 log = logging.getLogger(__name__)
 
-# If a report gets more internal errors than this, it probably causes them and is not repeated.
+# If nodes answer a report with an internal error more often than this, the report itself probably
+# causes the errors, so it is not sent again.
 FAILURES_MAX: Final = 10
 BATCH_RESULTS_MAX: Final = 256
-BATCHED_BYTES_MAX: Final = 2 << 10  # A larger result gets a call of its own.
+# A result larger than this is sent in its own call, not in a batch.
+BATCHED_BYTES_MAX: Final = 2 << 10
 
 
 class Hold(Enum):
     """The state of a lease that the worker holds."""
 
-    WAITING = auto()  # All slots are in use.
+    WAITING = auto()  # The task waits for a free slot.
     RUNNING = auto()
-    REPORTING = auto()  # The cluster must be told that the task has ended or is returned.
+    # The cluster must be told that the task has ended, or that the worker is giving it back.
+    REPORTING = auto()
     LOST = auto()  # The cluster revoked the lease. The handler is stopping; its outcome is ignored.
 
 
-# These names are faster to look up than the attributes of an `Enum`.
+# Module-level aliases, because they are faster to look up than the attributes of an `Enum`.
 WAITING: Final = Hold.WAITING
 RUNNING: Final = Hold.RUNNING
 REPORTING: Final = Hold.REPORTING
@@ -61,11 +65,15 @@ class HeldLease:
         self.token: int = lease["lease_token"]
         self.task_id: str = lease["id"]
         self.hold = WAITING
-        self.since = now  # When the lease arrived or, once the handler runs, when it started.
-        self.outcome: Outcome | None = None  # Stays None if the task is returned without a run.
-        self.progress: tuple[Any] | None = None  # The latest progress, until it is confirmed.
-        self.sent: tuple[Any] | None = None  # The progress in the current call.
-        self.is_reporting = False  # True while a report waits for its batch or its response.
+        # When the lease arrived. Once the handler runs, this is the handler's start time.
+        self.since = now
+        # Stays None if the worker gives the task back without running it.
+        self.outcome: Outcome | None = None
+        # The latest progress value, kept until the cluster confirms it.
+        self.progress: tuple[Any] | None = None
+        self.sent: tuple[Any] | None = None  # The progress value of the call in flight.
+        # True while a report waits to be sent in a batch, or waits for its response.
+        self.is_reporting = False
         self.failures = 0  # How many times nodes answered this report with an internal error.
 
 
@@ -80,15 +88,18 @@ class Tokens(Protocol):
 
 
 class HeldLeases:
-    """All leases of one worker. At most *slots* of them run; the others wait in line."""
+    """All leases of one worker.
+
+    At most *slots* tasks run at a time, and the rest wait in order of arrival.
+    """
 
     def __init__(self, slots: int, calls: Calls, clock: Callable[[], float], ahead: Ahead) -> None:
-        # The leases that heartbeats renew. Waiting leases are left out, so that the cluster takes
-        # them back if a handler blocks the whole worker.
+        # The leases that heartbeats renew. The leases of tasks that wait for a slot are not
+        # renewed, so that the cluster takes those tasks back if a handler blocks the whole worker.
         self.renewed: Tokens = set()
         self.waiting: OrderedDict[int, HeldLease] = OrderedDict()
         self.is_draining = False
-        self.takes_batches = False  # Whether the connected node knows `complete_batch`.
+        self.takes_batches = False  # Whether the connected node supports `complete_batch`.
         self._free_slots = slots
         self._calls = calls
         self._clock = clock
@@ -128,7 +139,10 @@ class HeldLeases:
                 self._cancel(held)
 
     def finish(self, token: int, outcome: Outcome) -> bool:
-        """Report the outcome of a run, and start the next task. False if the lease was lost."""
+        """Report the outcome of a run, and start the next task.
+
+        Return False if the lease was lost.
+        """
         held = self._by_token[token]
         now = self._clock()
         self._free_slots += 1
@@ -145,9 +159,9 @@ class HeldLeases:
         return is_valid
 
     def return_overdue(self, now: float) -> float:
-        """Return all waiting tasks to the cluster if the first has waited too long.
+        """Return all waiting tasks to the cluster if the oldest has waited too long.
 
-        The result is how many more seconds the first task may wait, or 0 if no task waits now.
+        The result is how many more seconds the oldest task may wait, or 0 if no task waits now.
         """
         if not self.waiting:
             return 0.0
@@ -159,21 +173,21 @@ class HeldLeases:
         return 0.0
 
     def return_waiting(self) -> None:
-        """Return all tasks that have not started. This does not count as an attempt."""
+        """Give all tasks that have not started back to the cluster. This uses up no attempt."""
         for held in list(self.waiting.values()):
             self._return(held)
 
     def cancel(self, task_ids: frozenset[str]) -> None:
-        """Stop these tasks if they run, and return them if they wait."""
+        """Cancel these tasks: stop the running ones, and give the waiting ones back."""
         for held in self._by_token.values():
             if held.task_id in task_ids:
                 self._cancel(held)
 
     def lose(self, tokens: Iterable[int]) -> tuple[int, ...]:
-        """Drop the waiting tasks of these leases, and stop the running ones.
+        """Handle the loss of these leases: drop their waiting tasks, and stop their running tasks.
 
-        Returns the tokens of the running ones. If the outcome of a lease is being reported, the
-        lease is kept until that report is answered.
+        Returns the lease tokens of the stopped tasks. If the outcome of a lease is being reported,
+        the lease is kept until that report is answered.
         """
         stopped = []
         for token in tokens:
@@ -248,8 +262,8 @@ class HeldLeases:
     def batch_answered(self, ask: Ask, status: int, value: Object) -> None:
         """Handle the response to a batch.
 
-        The response does not say why a result was refused, so such a result is sent again by
-        itself.
+        The response does not say why a result was refused, so each refused result is sent again in
+        a call of its own.
         """
         self._batches -= 1
         refused = frozenset(value.get("refused", ()))
@@ -282,7 +296,10 @@ class HeldLeases:
             self._remove(token)
 
     def breaks_nodes(self, ask: Ask) -> bool:
-        """Count an internal error of this call. Returns True if the call must not be repeated."""
+        """Count an internal error that a node returned for this call.
+
+        Return True if there have been so many that the call must not be repeated.
+        """
         held = None if ask.token is None else self._by_token.get(ask.token)
         if held is None:
             return False

@@ -1,4 +1,4 @@
-"""The tokens of a worker's leases, in memory that its heartbeat process can read."""
+"""The tokens of a worker's leases, in shared memory that its heartbeat process can read."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import tempfile
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.node.worker.heartbeat_process import TOKEN_FORMAT
 
-# There can be more leases than slots: the next task may arrive before the report on the last one is
-# answered.
+# There can be more leases than slots, because the next task may arrive before the cluster has
+# confirmed the outcome of the previous task.
 TOKENS_MAX = 4 * SLOTS_MAX
 _TOKEN_BYTES = 8
 
@@ -20,15 +20,15 @@ class LeaseBoard:
     """A set of tokens. `add` and `discard` are as fast as in a Python set."""
 
     def __init__(self) -> None:
-        self.descriptor = _memory_file()  # The heartbeat process inherits it.
+        self.descriptor = _memory_file()  # The heartbeat process inherits this file descriptor.
         os.truncate(self.descriptor, TOKENS_MAX * _TOKEN_BYTES)
         self.memory = mmap.mmap(self.descriptor, 0)
         self._tokens = memoryview(self.memory).cast(TOKEN_FORMAT)
-        self._places: dict[int, int] = {}  # The place of each token in the memory.
+        self._places: dict[int, int] = {}  # The index of each token in the shared memory.
         self._free = list(range(TOKENS_MAX))
 
     def add(self, token: int) -> None:
-        """Add a token. If there are already `TOKENS_MAX`, do nothing."""
+        """Add a token. If the set already holds `TOKENS_MAX` tokens, do nothing."""
         if self._free:
             place = self._places[token] = self._free.pop()
             self._tokens[place] = token
@@ -41,7 +41,10 @@ class LeaseBoard:
             self._free.append(place)
 
     def close(self) -> None:
-        """Close the file. The tokens can still be changed."""
+        """Close the file.
+
+        The memory mapping stays open, so tokens can still be added and removed.
+        """
         os.close(self.descriptor)
 
 

@@ -1,6 +1,6 @@
 """The outcomes of a task's attempts, and the error messages of failed attempts.
 
-They are plain values: the worker's session reports them.
+This module only defines the values. The worker's session sends them to the cluster.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from quorate.node.worker.exceptions import (
 )
 
 ERROR_CHARACTERS_MAX = 10_000
-# The exit statuses after a stop signal, as `subprocess` reports them (-15) and as shells do (143).
+# The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
+# (such as -15) and in the form of shells (such as 143).
 _STOPPED = frozenset(status for number in (SIGTERM, SIGINT) for status in (-number, 128 + number))
 
 
@@ -31,16 +32,18 @@ class Completed:
     """The handler returned a result."""
 
     result: Any
-    size: int = field(default=0, compare=False)  # In bytes; 0 for None and for integers.
+    # The result's serialized size in bytes; 0 for None and for integers.
+    size: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Failed:
     """The handler raised an exception or was stopped. *retry* allows another attempt.
 
-    With *started* false, the task does not match this program, and another worker gets it.
-    *interrupted* means that a stop signal ended a process that the handler needs.
-    *exception* describes the handler's exception, if there is one.
+    If *started* is false, the handler did not run because the task does not match this worker's
+    code, and another worker gets the task. *interrupted* means that SIGTERM or SIGINT ended the
+    handler's process or one of its child processes. *exception* describes the handler's exception,
+    if there is one.
     """
 
     error: str
@@ -58,8 +61,8 @@ STOPPED = Failed("stopped before it finished")
 class HandlerExitedError(Exception):
     """A handler called `sys.exit` or raised KeyboardInterrupt. Only the task fails, not the worker.
 
-    Asyncio tasks and callbacks that a handler creates are not covered: asyncio raises their
-    SystemExit out of the event loop, which ends the worker.
+    This does not apply to a SystemExit in an asyncio task or callback that the handler creates.
+    Asyncio raises such a SystemExit out of the event loop, which ends the worker.
     """
 
 
@@ -74,7 +77,10 @@ def exited(error: SystemExit | KeyboardInterrupt) -> HandlerExitedError:
 
 
 class ProcessFailedError(Exception):
-    """A handler's process died, or the handler in it raised an exception, named in the message."""
+    """A handler's process died, or the handler raised an exception there.
+
+    The message says which.
+    """
 
     def __init__(self, message: str, *, interrupted: bool = False) -> None:
         super().__init__(message)
@@ -91,7 +97,8 @@ def failure(error: BaseException) -> Failed:
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, NotStarted):
         return Failed(_bounded(text), started=False)
-    # If the process died, the exception is the worker's own and explains nothing more.
+    # If the handler's process died, the worker itself raised *error*. Its traceback would say
+    # nothing about the cause, so it is left out.
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
         error.__cause__, RaisedInProcess
     )
@@ -109,7 +116,7 @@ def unspeakable(error: Exception) -> Failed:
 
 
 def _is_interruption(error: BaseException | None) -> bool:
-    """Whether a stop signal to another process caused *error*.
+    """Whether *error* was raised because SIGTERM or SIGINT ended a child process.
 
     A service manager may send the signal to all processes of the worker's service.
     """
@@ -119,7 +126,8 @@ def _is_interruption(error: BaseException | None) -> bool:
                 return error.interrupted
             case CalledProcessError():
                 return is_stopped(error.returncode)
-            case BrokenExecutor():  # Its message does not say how the process ended.
+            # This error does not say how the process ended, so assume a signal.
+            case BrokenExecutor():
                 return True
         error = error.__cause__ or error.__context__
     return False

@@ -1,8 +1,8 @@
-"""The end of a worker's process while threads of handlers still run.
+"""Ends a worker's process safely while handler threads are still running.
 
 Python cannot stop a thread. If a thread prints while the interpreter shuts down, Python aborts the
-process. Therefore the functions registered with `atexit` run, and then the process ends without
-that shutdown.
+process. So this module lets the `atexit` functions run, and then calls `os._exit`, which skips the
+rest of the interpreter's shutdown.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ import threading
 
 
 class ProcessExit:
-    """Ends the process with `status`, if that is set. Create it before importing handlers.
+    """At exit, ends the process with `os._exit(status)` if `status` is set and threads still run.
 
-    `atexit` runs the newest functions first, so the exit functions of handler modules still run.
+    Create it before importing handlers. `atexit` runs functions in reverse order of registration,
+    so the exit functions of handler modules then run before this one.
     """
 
     def __init__(self) -> None:
@@ -26,14 +27,14 @@ class ProcessExit:
 
     def _finish(self) -> None:
         if self.status is not None and threading.active_count() > 1:
-            logging.shutdown()  # The only exit function that has not run yet.
+            logging.shutdown()  # This is the only `atexit` function that has not run yet.
             os._exit(self.status)
 
 
 def end_process(status: int) -> None:
     """End the process as `ProcessExit` does, if there are other threads; otherwise do nothing.
 
-    It is for programs that import handlers before they could create a `ProcessExit`.
+    Use this in programs that cannot create a `ProcessExit` before they import their handlers.
     """
     if threading.active_count() > 1:
         atexit._run_exitfuncs()

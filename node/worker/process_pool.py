@@ -30,8 +30,8 @@ from quorate.node.worker.tasks import Handler
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.
 _CHUNK_BYTES = 256 * 1024
-# The new process gets the worker's `sys.path`. With `python -m`, the working directory would come
-# first in it.
+# The new process runs this code, which gives it the worker's `sys.path`. Starting it with
+# `python -m` would put the working directory first in `sys.path`.
 _BOOT = (
     "import json, sys; sys.path[:] = json.loads(sys.argv[1]);"
     " from quorate.node.worker.handler_process import main;"
@@ -44,8 +44,8 @@ log = logging.getLogger(__name__)
 class Processes:
     """A worker's handler processes, one for each concurrent `run`.
 
-    After *runs_max* runs, or with more than *memory_bytes_max* in memory after a run, a process is
-    replaced. None means no limit.
+    A process is replaced after *runs_max* runs, or if it uses more than *memory_bytes_max* bytes
+    after a run. None means no limit.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class Processes:
         return result
 
     async def close(self) -> None:
-        """Stop the idle processes. All runs must have ended before."""
+        """Stop the idle processes. Call this only after all runs have ended."""
         self._is_closed = True
         await asyncio.gather(*self._ending, *(process.end() for process in self._idle))
         self._idle.clear()
@@ -136,7 +136,7 @@ class _Process:
 
     @classmethod
     async def start(cls, name: str) -> Self:
-        """Start a process in a session of its own, so that only the worker gets Ctrl-C."""
+        """Start a process in its own Unix session, so that only the worker gets Ctrl-C."""
         ours, theirs = socket.socketpair()
         level = logging.getLevelName(logging.getLogger().getEffectiveLevel()).lower()
         with theirs:
@@ -156,7 +156,10 @@ class _Process:
         return cls(process, reader, writer)
 
     async def run(self, place: Sequence[str], context: Context, arguments: dict[str, Any]) -> Any:
-        """Run the handler at *place* (its module and name) in the process; return its result."""
+        """Run a handler in the process and return its result.
+
+        *place* is the handler's module and name.
+        """
         self.is_idle = False
         self.runs += 1
         fields = _fields_of(context)
@@ -193,7 +196,10 @@ class _Process:
         return status
 
     async def end(self) -> None:
-        """Let the process exit by itself, and kill it after `END_SECONDS`."""
+        """Close the socket so that the process exits.
+
+        Kill it if it still runs after `END_SECONDS`.
+        """
         self._writer.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_SECONDS):
@@ -203,8 +209,8 @@ class _Process:
     async def _wait(self) -> int:
         """Wait until the process exits, and return its status.
 
-        If the process was running a handler, also kill the processes that the handler started.
-        They may have copies of the socket. While one of them is open, the worker does not notice
+        If the process was running a handler, also kill the processes that the handler started. They
+        may hold copies of the socket, and as long as any copy is open, the worker does not notice
         that the process has exited.
         """
         status = await self._process.wait()
@@ -239,7 +245,7 @@ class _Process:
 
 
 def resident_bytes(pid: int) -> int:
-    """How much memory a process occupies. 0 if it has ended, or if the system is not Linux."""
+    """A process's resident memory in bytes, or 0 if it has ended or the system is not Linux."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
     except (OSError, IndexError):

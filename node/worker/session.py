@@ -1,11 +1,13 @@
 """A worker's session with the cluster: its registration, leases and outcomes to report.
 
 It is a sans-I/O state machine without sockets or asyncio tasks. `worker.py` calls a method for each
-event, and then carries out the actions in order. The clock only measures how long tasks wait and
-run: the cluster alone decides that a lease has expired.
+event, and then performs the resulting actions in order. The session uses its clock only to measure
+how long tasks wait and run. Only the cluster decides that a lease has expired.
 
-Calls without a response are repeated on the next connection. This is safe because each call
-contains a complete value or a lease token.
+The worker asks for tasks with an *offer*: a call that says how many slots it has available.
+
+Calls without a response are repeated on the next connection. This is safe because calls are
+idempotent: each one sets an absolute value or carries a lease token.
 """
 
 from __future__ import annotations
@@ -51,9 +53,11 @@ class Session:
         self._new_id = new_id
         self._has_given_up = False  # If true, deregister at once, even while handlers still run.
         self._is_leaving = False  # `leave` was sent on this connection.
-        self._epoch = 0  # The number of the latest offer.
-        self._offered: int | None = None  # The slots in the latest offer, None before the first.
-        self._is_offer_accepted = False  # Whether the latest offer has succeeded.
+        self._epoch = 0  # The sequence number of the latest offer of slots.
+        # How many slots the worker last offered to the cluster; None before its first offer.
+        self._offered: int | None = None
+        # Whether the cluster has accepted the latest offer of slots.
+        self._is_offer_accepted = False
 
     @property
     def is_draining(self) -> bool:
@@ -87,7 +91,7 @@ class Session:
     # The connection.
 
     def connected(self) -> None:
-        """Register or make an offer on a new connection, and repeat calls without a response."""
+        """Handle a new connection: register or ask for tasks, and repeat the unanswered calls."""
         self.calls.connection += 1
         self.calls.is_connected = True
         self._is_leaving = False
@@ -99,7 +103,7 @@ class Session:
         self._leave_if_done()
 
     def disconnected(self) -> None:
-        """Send nothing until `connected`, which repeats the unanswered calls."""
+        """Stop sending calls. The next call of `connected` repeats the unanswered ones."""
         self.calls.is_connected = False
 
     def pushed(self, kind: str, content: Any) -> None:
@@ -114,7 +118,7 @@ class Session:
             self.calls.actions.append(MoveOn("the node is stopping"))
 
     def ordered(self, orders: Object) -> None:
-        """Follow the cluster's orders: stop lost and cancelled tasks, and drain."""
+        """Stop the tasks that the cluster reports as lost or cancelled, and drain if it asks."""
         if lost := self._lose(orders["lost"]):
             log.warning("leases lost: %s; stopping their tasks", ", ".join(map(str, lost)))
         if orders["cancel"]:
@@ -122,8 +126,9 @@ class Session:
         if orders["drain"]:
             self.drain()
         if self._ahead.wanted and not self.leases.takes_batches:
-            # A cluster with older rules ignores `ahead`. Repeat the offer, because the cluster may
-            # have been upgraded in the meantime.
+            # A cluster that has not enabled the current version's features ignores requests to
+            # prefetch tasks. Send the request again, because the cluster may have been upgraded in
+            # the meantime.
             self._ahead.has_changed = True
 
     def ended(self, worker_id: str) -> None:
@@ -167,9 +172,9 @@ class Session:
             self._offer_ahead()
 
     def return_overdue(self) -> float:
-        """Return tasks that have waited too long for a slot.
+        """Give tasks that have waited too long for a slot back to the cluster.
 
-        Call it again after the returned number of seconds; 0 means that no task waits.
+        Returns the number of seconds after which to call this method again, or 0 if no task waits.
         """
         seconds = self.leases.return_overdue(self._clock())
         self._offer_ahead()
@@ -191,7 +196,10 @@ class Session:
         self._leave_if_done()
 
     def give_up(self) -> tuple[int, ...]:
-        """Stop all tasks and deregister, which requeues them. Returns their lease tokens."""
+        """Stop all tasks and deregister, so that the cluster requeues them.
+
+        Returns the lease tokens of the tasks that were running.
+        """
         self.leases.is_draining = True
         self._has_given_up = True
         tokens = self._lose(self.leases)
@@ -225,7 +233,8 @@ class Session:
     def _register_without(self, errors: Sequence[Object]) -> None:
         """Register again without the options of `@task` that caused *errors*.
 
-        The worker does not need them: they only affect tasks that others submit.
+        The worker can run without these options, because they are only defaults for tasks that
+        other programs submit.
         """
         if not errors:
             self._description = self._description.without(None)
@@ -250,7 +259,10 @@ class Session:
 
     @property
     def _free_slots(self) -> int:
-        """The slots to offer. A task whose lease is lost occupies its slot until it has stopped."""
+        """How many slots to offer to the cluster.
+
+        A task whose lease is lost occupies its slot until its handler has stopped.
+        """
         return 0 if self.is_draining else max(0, self._description.slots - len(self.blocked))
 
     def _offer_if_changed(self) -> None:
@@ -258,10 +270,10 @@ class Session:
             self._offer()
 
     def _offer_ahead(self) -> None:
-        """Send a new offer if the number of tasks to lease ahead has changed."""
+        """Tell the cluster if the number of tasks to prefetch has changed."""
         if self._ahead.has_changed and self._is_offer_accepted and not self.is_draining:
-            # Do not list the leases: the list would lack those that are still on their way to the
-            # worker. The node knows which leases it has sent.
+            # Do not send the list of held leases, because it would lack the leases that are still
+            # on their way to the worker. The node already knows which leases it has sent.
             self._offer(lists_leases=False)
 
     def _offer(self, *, after_seconds: float = NOW, lists_leases: bool = True) -> None:
@@ -301,13 +313,20 @@ class Session:
             self.calls.ask("leave", {"id": self.worker_id})
 
     def _lose(self, tokens: Iterable[int]) -> tuple[int, ...]:
-        """Stop the running tasks among these lost leases. Returns their tokens."""
+        """Handle the loss of these leases.
+
+        Return the tokens of the tasks that are being stopped.
+        """
         lost = self.leases.lose(tokens)
         self._offer_if_changed()
         return lost
 
     def _ask_again(self, ask: Ask) -> None:
-        """Repeat a call after a delay. Only the latest offer is repeated, with current leases."""
+        """Repeat a call after a delay.
+
+        An offer of slots is repeated only if it is the latest one, and then with the current list
+        of leases.
+        """
         if ask.name != "offer":
             self.calls.ask(ask.name, ask.body, ask.token, after_seconds=AGAIN_SECONDS)
         elif self._is_newest(ask):

@@ -50,7 +50,9 @@ if TYPE_CHECKING:
 
 
 def kept(value: Any) -> Any:
-    """Return a copy of *value* as the cluster will store it. The handler cannot change the copy.
+    """Return a copy of *value* as the cluster will store it.
+
+    Later changes that the handler makes to *value* do not affect the copy.
 
     Invalid values are rejected here, because one message can report several tasks, and an invalid
     value would break the whole message.
@@ -62,12 +64,13 @@ def kept(value: Any) -> Any:
 
 
 def kept_with_size(value: Any) -> tuple[Any, int]:
-    """Like `kept`, and also return the size in bytes; 0 for None and for integers."""
+    """Like `kept`, but also return the serialized size in bytes (0 for None and for integers)."""
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
         return value, 0
     try:
         return _copied(value)
-    except Undecodable:  # Perhaps because of keys that are not strings, such as numbers.
+    # The value may have keys that are not strings, such as numbers. Convert them and try again.
+    except Undecodable:
         return _copied(plain(value))
 
 
@@ -75,7 +78,7 @@ def _copied(value: Any) -> tuple[Any, int]:
     packed = msgpack.packb(value, default=simplified)
     if len(packed) > PAYLOAD_BYTES_MAX:
         raise ValueError(f"the value has {len(packed):,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
-    # The report adds one level of nesting.
+    # The message to the cluster nests the value one level deeper, so leave room for that level.
     return decode(packed, Format.MSGPACK, around=-1), len(packed)
 
 
@@ -155,11 +158,15 @@ class Handler(Generic[P, R]):
 
     @cached_property
     def _annotations(self) -> dict[str, Annotation]:
-        """The annotated types by parameter. Evaluated late: the module may still be loading."""
+        """The annotated type of each parameter.
+
+        The annotations are evaluated on first use, because the handler's module is still being
+        imported when `@task` runs.
+        """
         return annotations_of(self.name, self.function)
 
     def encode(self, *args: P.args, **kwargs: P.kwargs) -> Any:
-        """Convert a call's arguments to the task's data. `bind` and `read` are the reverse.
+        """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
 
         Raises:
             TypeError: the arguments do not match the parameters or their annotations.
@@ -168,7 +175,8 @@ class Handler(Generic[P, R]):
         if is_single and len(args) == 1 and not kwargs:
             return self._written(self.parameters[0].name, args[0])
         if args and not kwargs and len(args) == len(self._positional) == len(self.parameters):
-            # These two cases are the most common, and `bind` takes five times as long.
+            # This case and the one above are the most common. They avoid `Signature.bind`, which
+            # takes five times as long.
             names = self._positional
             return {name: self._written(name, args[at]) for at, name in enumerate(names)}
         try:
@@ -219,13 +227,13 @@ class Handler(Generic[P, R]):
         """
         if self._required <= arguments.keys() <= self._names:
             return
-        try:  # This is much slower, but it says what is wrong.
+        try:  # `bind` is much slower than the check above, but its error says what is wrong.
             self._named.bind(**arguments)
         except TypeError as error:
             raise NotStarted(f"{self.name}: {error}") from None
 
     def _hint_at_options(self, named: Mapping[str, object]) -> str:
-        """Return a hint if some arguments are options of the submission, which `using` takes."""
+        """Return a hint if the caller passed a submission option as an argument, not to `using`."""
         names = {parameter.name for parameter in self.parameters}
         options = [name for name in named if name in SubmitOptions.__annotations__.keys() - names]
         if not options:
@@ -256,10 +264,11 @@ class Handler(Generic[P, R]):
         return dict(members)
 
     def _takes_whole(self, payload: Any) -> bool:
-        """Whether the only parameter gets the whole object, not only the member with its name.
+        """Whether to pass the whole data object to the handler's single parameter.
 
-        This is so if the submitting program's version of the handler had one parameter for each
-        member, and this version has one parameter for the whole object.
+        Normally the parameter gets only the member of the same name. It gets the whole object if
+        the handler has changed: the submitter's version had one parameter for each member, and this
+        version has one parameter for the whole object.
         """
         (parameter,) = self.parameters
         if not payload or parameter.name in payload:
@@ -339,7 +348,7 @@ def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str,
 
 
 def may_be_object(hint: Any) -> bool:
-    """Whether a value of this type may be an object with members."""
+    """Whether a value of this type can be encoded as a JSON object."""
     origin = get_origin(hint) or hint
     if origin in (Union, UnionType):
         return any(map(may_be_object, get_args(hint)))

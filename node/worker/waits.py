@@ -1,7 +1,7 @@
 """Warns when all slots of a worker have handlers that wait for other tasks.
 
-If no other worker runs those tasks, none of them will ever end. This module only warns: it stops no
-handler.
+If no other worker runs those tasks, the handlers will wait forever. This module only warns: it
+stops no handler.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 
-WARNING_SECONDS = 10.0  # It is normal that all handlers wait for a shorter time.
+# Warn only after all handlers have waited this long. Shorter waits are normal.
+WARNING_SECONDS = 10.0
 
 log = logging.getLogger(__name__)
 
@@ -21,12 +22,16 @@ class Waiting:
 
     def __init__(self, slots: int) -> None:
         self._slots = slots
-        self._waits: list[tuple[int, str]] = []  # Lease token, and the task its handler awaits.
+        # Pairs of a handler's lease token and the id of the task that the handler waits for.
+        self._waits: list[tuple[int, str]] = []
         self._warning: asyncio.TimerHandle | None = None
 
     @contextlib.contextmanager
     def wait(self, loop: asyncio.AbstractEventLoop, token: int, task_id: str) -> Iterator[None]:
-        """In this context, the handler of a lease waits for a task. Call it on any thread."""
+        """Record that a handler waits for the task *task_id* until the `with` block ends.
+
+        *token* is the handler's lease token. This can be called from any thread.
+        """
         _call(loop, self._begin, token, task_id)
         try:
             yield

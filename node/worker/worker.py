@@ -45,8 +45,9 @@ if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import RunSpan
 
 LEAVE_TIMEOUT_SECONDS = 5.0
-# How long to wait before reporting that a signal has ended a handler's process. If the worker gets
-# a stop signal in this time, it returns the task to its queue instead.
+# If a signal ends a handler's process, the worker waits this long before it reports the task as
+# failed. If the worker itself gets a stop signal in that time, it returns the task to its queue
+# instead.
 STOP_SIGNAL_SECONDS = 1.0
 
 log = logging.getLogger(__name__)
@@ -64,18 +65,19 @@ class WorkerSettings:
     urls: str | Iterable[str]  # The nodes' URLs, as a list or a comma-separated string.
     name: str = field(default_factory=default_name)
     slots: int = 4  # How many tasks may run at the same time.
-    lease_ahead: bool = True  # Whether short tasks may wait in the worker for a slot.
+    lease_ahead: bool = True  # Whether to prefetch short tasks while all slots are busy.
     queues: Sequence[str] | None = None  # None: the default queue and the handlers' queues.
     tags: Sequence[str] = ()  # A task can require tags with `requires`.
     code_version: str | None = None  # The version of your program, such as a commit.
     drain_seconds: float = 20.0  # How long running tasks may continue after `stop`.
-    # A process for handlers with `process=True` is replaced after this number of tasks, or when it
-    # occupies more than this number of bytes after a task. None: never.
+    # The subprocess of a `process=True` handler is replaced after `process_runs_max` tasks, or if
+    # it uses more than `process_memory_bytes_max` bytes after a task. None means no limit.
     process_runs_max: int | None = None
     process_memory_bytes_max: int | None = None
     # Stop when this many slots are blocked by handlers that cannot be stopped. None: never.
     restart_when_blocked: int | None = None
-    # For nodes that need a token or use TLS; None: see `Credentials.given`.
+    # Credentials for nodes that need a token or use TLS. A field that is None is read from the
+    # environment (see `Credentials.given`).
     token: str | None = field(default=None, repr=False)
     ca_file: str | Path | None = None
     client_cert: str | Path | None = None
@@ -161,7 +163,8 @@ class TaskWorker:
             RequestRefused: the cluster rejected the worker's registration.
         """
         self._loop = asyncio.get_running_loop()
-        self._variables = contextvars.copy_context()  # Each handler starts with a copy.
+        # Each handler starts with a copy of these context variables.
+        self._variables = contextvars.copy_context()
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
             linking = asyncio.create_task(self._link.run())
@@ -175,7 +178,8 @@ class TaskWorker:
                 await self._leave()
                 raise
             finally:
-                # No waiting task may start while the running ones are stopped.
+                # Give the waiting tasks back first, so that none of them starts in a slot that a
+                # stopped task frees.
                 self._session.leases.return_waiting()
                 for task in (linking, serving):
                     task.cancel()
@@ -191,7 +195,10 @@ class TaskWorker:
         await self._drain()
 
     async def _drain(self) -> None:
-        """Wait up to the drain time for running tasks, then deregister, which requeues the rest."""
+        """Wait up to `drain_seconds` for running tasks, then deregister.
+
+        The cluster requeues the tasks that have not finished.
+        """
         session = self._session
         if not session.is_idle:
             log.info("waiting up to %g s for running tasks", self._settings.drain_seconds)
@@ -269,7 +276,7 @@ class TaskWorker:
         return len(blocked)
 
     def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
-        """A heartbeat succeeded. The response contains orders for this worker."""
+        """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
         if worker_id == self._session.worker_id:
             self._session.ordered(orders)
             self._act()
@@ -280,7 +287,7 @@ class TaskWorker:
         self._act()
 
     def on_silence(self, url: str) -> None:
-        """Leave the node at *url* if connected to it, because a heartbeat failed."""
+        """Handle a failed heartbeat to *url*: if connected to that node, switch to another one."""
         self._link.leave(url, "a heartbeat failed")
 
     # Events of running tasks.
@@ -319,7 +326,8 @@ class TaskWorker:
 
     def _act(self) -> None:
         """Carry out the session's actions."""
-        # This call is nested if a task ends as soon as it starts. The outer call continues.
+        # If a task ends as soon as it starts, this method is called recursively. The inner call
+        # returns at once, and the outer call performs the new actions.
         if self._is_acting:
             return
         session = self._session
@@ -332,7 +340,8 @@ class TaskWorker:
             self._is_acting = False
         if not self._is_batch_planned and session.leases.is_batch_due:
             self._is_batch_planned = True
-            # Wait for other handlers that end in this turn of the event loop.
+            # Send the batch in the next iteration of the event loop, so that it includes the
+            # results of other handlers that end in this iteration.
             self._loop.call_soon(self._send_batch)
         if session.leases.is_draining or session.refused is not None:
             self._changed.set()
@@ -373,5 +382,7 @@ class TaskWorker:
                 span = self._spans[token] = spans.run(lease)
                 with span.current():
                     run.start()
-        except RuntimeError as reason:  # No thread could be started. Do not keep an idle lease.
+        # No thread could be started. Fail the attempt, so that the worker does not hold a lease for
+        # a task that is not running.
+        except RuntimeError as reason:
             self.on_outcome(token, Failed(f"the handler could not be started: {reason}"))
