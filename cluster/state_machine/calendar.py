@@ -1,9 +1,12 @@
 """Calendar time: the dates that tasks wait for, and the times shown to people.
 
-Everything else uses wall time, which never goes backward and advances only with the clocks of a
-majority. So a single wrong clock cannot change it. When the majority's clocks are set back, wall
-time continues, and the calendar offset is reduced by the difference. So a task with a date runs at
-that date, even if the clocks were wrong when it was submitted.
+Calendar time is wall time plus the *calendar offset*. Wall time, which is used for delays, retries
+and expiries, never goes backward. It jumps forward only if the clocks of a majority of the nodes
+agree, so a single wrong clock cannot change it.
+
+If the clocks of a majority are set back, wall time keeps running and the offset is reduced, so that
+calendar time follows the clocks. A task with a `run_at` date therefore runs at that date, even if
+the clocks were wrong when it was submitted.
 """
 
 from __future__ import annotations
@@ -14,11 +17,12 @@ from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.state import State
 
-DATES_FROM = 3  # The first state machine version in which dates are separate from delays.
+# The first state machine version in which `run_at` dates use calendar time, not wall time.
+DATES_FROM = 3
 
 
 def set_offset(state: State, command: SetCalendar) -> Noted:
-    """Set the difference between the members' clocks and wall time."""
+    """Set the calendar offset: the time on the nodes' system clocks minus wall time."""
     if command.offset_ms == state.calendar_offset_ms:
         return Noted(is_news=False)
     state.calendar_offset_ms = command.offset_ms
@@ -31,14 +35,15 @@ def date_ms(state: State, wall_ms: int) -> int: ...
 @overload
 def date_ms(state: State, wall_ms: int | None) -> int | None: ...
 def date_ms(state: State, wall_ms: int | None) -> int | None:
-    """The calendar time to show for a wall time."""
+    """Convert a wall time to the calendar time that users see."""
     return None if wall_ms is None else wall_ms + state.calendar_offset_ms
 
 
 def run_date_ms(state: State, task: Task) -> int | None:
     """The calendar time from which *task* may run.
 
-    A time that was already in the past at submission is returned without the calendar offset.
+    If the submitter gave a date, past or future, it is returned unchanged. The calendar offset is
+    added only to a time that was computed from a delay.
     """
     run_at_ms = task.run_at_ms
     if run_at_ms is None or task.is_dated or run_at_ms <= task.created.wall_ms:

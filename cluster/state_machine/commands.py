@@ -1,7 +1,10 @@
-"""The commands of the state machine. Each is a frozen type, generic in the type of its reply.
+"""The commands of the state machine.
 
-Commands are stored in the log: field order is wire order, and new fields are appended with a
-default. `op` is the command's name on the wire and in `/cluster/log`.
+Each command is a frozen dataclass, whose type parameter is the type of its reply.
+
+Commands are stored in the log, with their fields in the order of declaration. A new field must
+therefore be added at the end and have a default. `op` is the command's name on the wire and in
+`/cluster/log`.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Refusal(StrEnum):
-    """Why a command was refused. A refusal is a reply and changes nothing."""
+    """Why a command was refused. A refused command gets a reply and changes no state."""
 
     TASK_UNKNOWN = "task_unknown"
     WORKER_UNKNOWN = "worker_unknown"  # The cluster knows no such worker: it must register.
@@ -35,22 +38,24 @@ class Refusal(StrEnum):
     QUEUES_FULL = "queues_full"  # Too many queues are paused or have settings.
     OPERATION_CONFLICT = "operation_conflict"  # The id belongs to a different operation.
     OPERATIONS_FULL = "operations_full"  # Too many operations are unfinished.
-    IDEMPOTENCY_CONFLICT = "idempotency_conflict"  # The key was used with a different body.
-    IDEMPOTENCY_FULL = "idempotency_full"  # Too many keys are remembered.
+    # The idempotency key was already used with a different body.
+    IDEMPOTENCY_CONFLICT = "idempotency_conflict"
+    IDEMPOTENCY_FULL = "idempotency_full"  # Too many idempotency keys are stored.
     TOO_LARGE = "too_large"  # A result, an error or a progress report is too large.
-    CLUSTER_FULL = "cluster_full"  # Tasks use all the memory allowed.
+    CLUSTER_FULL = "cluster_full"  # The memory quota for tasks is used up.
     UPGRADE_PENDING = "upgrade_pending"  # The command needs a later state machine version.
     SCHEDULE_UNKNOWN = "schedule_unknown"
     SCHEDULES_FULL = "schedules_full"  # There are too many schedules.
     QUEUE_FULL = "queue_full"  # The queue has reached its `max_length`.
     LIMIT_UNKNOWN = "limit_unknown"
-    LIMITS_FULL = "limits_full"  # There are too many limits.
+    LIMITS_FULL = "limits_full"  # Too many concurrency and rate limits are defined.
 
 
 class Refused(NamedTuple):
-    """A refusal: its code, and a sentence with the details and the limit.
+    """The reply to a refused command: an error code and a message with the details.
 
-    Both are part of `state_hash`. Nodes that run in one cluster must use the same sentences.
+    The code and the message are part of `state_hash`, so all nodes of a cluster must produce
+    exactly the same message.
     """
 
     refusal: Refusal
@@ -68,12 +73,13 @@ class SubmittedTask(NamedTuple):
     """The reply for one task: its id and whether it existed already."""
 
     task_id: str
-    status: TaskStatus | None  # None: its idempotency key is known, but the task was removed.
+    # None if the submission is a duplicate of a task that has since been removed.
+    status: TaskStatus | None
     is_duplicate: bool
 
 
 class Submitted(NamedTuple):
-    """One reply per task, in the order of the command."""
+    """One reply per task, in the same order as the tasks in the command."""
 
     tasks: tuple[SubmittedTask, ...]
 
@@ -82,8 +88,8 @@ class Submitted(NamedTuple):
 class Submit(Command[Submitted | Refused]):
     """Add all the tasks, or none.
 
-    If the id or the idempotency key of a task was already submitted with the same body, the reply
-    names the earlier task, and no task is added.
+    A task is a duplicate if an earlier task had the same body and the same id or idempotency key. A
+    duplicate is not added, and the reply names the earlier task instead.
     """
 
     op: ClassVar[str] = "submit"
@@ -106,10 +112,10 @@ class Registered(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Register(Command[Registered | Refused]):
-    """Start a worker's session. A repeat with the same id changes nothing.
+    """Start a worker's session. Repeating the command with the same id changes nothing.
 
-    The id of a lost worker is refused: a new session needs a new id. Slots above `SLOTS_MAX` are
-    ignored.
+    The id of a lost worker is refused: a new session needs a new id. The number of slots is capped
+    at `SLOTS_MAX`.
     """
 
     op: ClassVar[str] = "register"
@@ -126,24 +132,27 @@ class Register(Command[Registered | Refused]):
 
 
 class Offered(NamedTuple):
-    """The current leases that were granted under this offer's epoch."""
+    """The reply to an `Offer`: the leases that the worker got with this offer and still holds."""
 
     leases: tuple[Lease, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Offer(Command[Offered | Refused]):
-    """Set how many tasks the worker accepts. The number is absolute, so a repeat adds nothing.
+    """Set how many tasks the worker accepts.
+
+    *slots* is a total, not an increment, so repeating the command has no further effect. If it is
+    higher than the number of slots with which the worker registered, the registered number applies.
 
     With `is_standing` (WebSocket), the worker gets a task whenever it holds fewer than *slots*.
-    Without `is_standing` (long poll), the worker gets up to *slots* more tasks, and no further ones
-    when these end. An offer of a later epoch with 0 slots withdraws the slots that are still free.
-    An offer with an older epoch changes nothing. An offer with the current epoch returns the leases
-    that were already granted under this epoch. If *slots* is higher than the number with which the
-    worker registered, the registered number applies.
+    Without `is_standing` (long poll), the worker gets up to *slots* more tasks, and then none until
+    its next offer. *epoch* is a sequence number that orders a worker's offers. An offer with a
+    higher epoch replaces the previous offer, so a new offer of 0 slots stops further tasks. An
+    offer with an older epoch changes nothing. Repeating the current epoch returns the leases that
+    this offer has already produced.
 
-    *ahead* holds `(task type, count)` pairs for prefetching. The worker gets tasks of that type
-    even without a free slot, until that many tasks wait in the worker.
+    *ahead* holds `(task type, count)` pairs for prefetching. The worker gets tasks of such a type
+    even without a free slot, until it holds *count* more tasks than it has slots.
     """
 
     op: ClassVar[str] = "offer"
@@ -156,7 +165,7 @@ class Offer(Command[Offered | Refused]):
 
 
 class Renewed(NamedTuple):
-    """What the worker must know: tasks to cancel, lease tokens it lost, and whether to drain."""
+    """The reply to a heartbeat: tasks to cancel, tokens of lost leases, and whether to drain."""
 
     cancel: tuple[str, ...]
     lost: tuple[int, ...]
@@ -168,8 +177,8 @@ class Heartbeat(Command[Renewed | Refused]):
     """Extend the session.
 
     Leases that the heartbeat does not list are revoked if they are older than a heartbeat interval.
-    *blocked_slots* is the number of slots that cannot take tasks, because their handlers do not
-    stop, or because a handler blocks the whole worker.
+    *blocked_slots* is the number of slots that cannot take tasks. A slot is blocked if its handler
+    keeps running after it was told to stop, or if a handler blocks the whole worker.
     """
 
     op: ClassVar[str] = "heartbeat"
@@ -177,7 +186,7 @@ class Heartbeat(Command[Renewed | Refused]):
     lease_tokens: tuple[int, ...]
     node: str
     namespace: str = DEFAULT_NAMESPACE
-    # False: the heartbeat only extends the session and says nothing about leases.
+    # If false, the heartbeat only extends the session and says nothing about leases.
     names_leases: bool = field(default=True, metadata={"since": 3})
     blocked_slots: int = field(default=0, metadata={"since": 3})
 
@@ -213,7 +222,7 @@ class Leave(Command[Left | Refused]):
 
 
 class Accepted(NamedTuple):
-    """The outcome was accepted, now or from an earlier copy of the same command."""
+    """The command was accepted, either now or when the same command was sent before."""
 
     task_id: str
     status: TaskStatus
@@ -252,8 +261,9 @@ class CompleteBatch(Command[BatchCompleted]):
 class Fail(Command[Accepted | Refused]):
     """Count a failed attempt: retry after the backoff, or make the task a dead letter.
 
-    If the handler never *started* because the task is incompatible with the worker's code, no
-    attempt is counted. The task is retried for several minutes, by another worker if possible.
+    *started* is false if the handler could not start because the task is incompatible with the
+    worker's code. In that case no attempt is counted, and the task is retried for several minutes,
+    on another worker if possible.
     """
 
     op: ClassVar[str] = "fail"
@@ -269,7 +279,7 @@ class Fail(Command[Accepted | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class Release(Command[Accepted | Refused]):
-    """Return an unfinished task to its old place in the queue, without counting an attempt."""
+    """Return an unfinished task to its old queue position, without counting an attempt."""
 
     op: ClassVar[str] = "release"
     task_id: str
@@ -308,23 +318,26 @@ class Retry(Command[Accepted | Refused]):
 
 
 class Ticked(NamedTuple):
-    """How many due actions were taken."""
+    """How many due actions, such as timeouts and retries, were processed."""
 
     units: int
 
 
 @dataclass(frozen=True, slots=True)
 class Tick(Command[Ticked]):
-    """Take the actions that are due; proposed when the state machine's next deadline is reached."""
+    """Process the actions that are due, such as timeouts and retries.
+
+    The leader proposes this command when the state machine's next deadline is reached.
+    """
 
     op: ClassVar[str] = "tick"
 
 
 @dataclass(frozen=True, slots=True)
 class BeginTerm(Command[Ticked]):
-    """The first command of a term: extend every session by one whole lease.
+    """The first command of a term. It gives every worker at least `lease_ms` to send a heartbeat.
 
-    The leader's settings are part of the command because all nodes must use the same ones.
+    The command carries the leader's settings, because all nodes must use the same settings.
     """
 
     op: ClassVar[str] = "begin_term"
@@ -374,9 +387,11 @@ class RaiseVersion(Command[Noted]):
 
 @dataclass(frozen=True, slots=True)
 class Signed(Command[R_co]):
-    """Apply another command, and write into its events who sent it. Since state machine version 3.
+    """Apply another command, and record the sender's name (*by*) in the events that it causes.
 
-    An operation that the command starts also writes the name into its later events.
+    Since state machine version 3.
+
+    If the command starts a bulk operation, the later events of that operation get the same name.
     """
 
     op: ClassVar[str] = "signed"
@@ -400,8 +415,8 @@ class NoteChange(Command[Noted]):
 class SetTypeOptions(Command[Noted]):
     """Replace the default options of the task types that a registering worker lists.
 
-    Types that are listed without options lose the options that they had. Since state machine
-    version 3.
+    If a type is in *types* but has no entry in *options*, its stored options are removed. Since
+    state machine version 3.
     """
 
     op: ClassVar[str] = "set_type_options"

@@ -1,12 +1,13 @@
 """The newest events of the cluster, and the timeline of each task.
 
 The events are part of the state, so they are the same on every node, and a reader that was
-disconnected can continue on any node. Their number and size are limited. Older events are dropped,
-and a reader that needs them gets `EventsGone`.
+disconnected can continue on any node. The number and total size of the stored events are limited.
+Older events are dropped, and a reader that needs them gets `EventsGone`.
 
-A timeline is one flat tuple, which takes little memory: `(dropped, *entry, *entry, …)`. It does not
-contain the submission, which can be derived from the task's fields. So tasks that only wait need no
-timeline. The newest transitions are kept, and the dropped ones are counted.
+A *timeline* lists the transitions of one task. To save memory, it is stored as one flat tuple:
+`(dropped, *entry, *entry, …)`. Only the newest transitions are kept, and `dropped` counts the older
+ones. The submission is not stored, because it can be derived from the task's fields. So a task
+needs no timeline until its status first changes.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 
 EVENTS_MAX = 10_000
 BYTES_MAX = 4 * 1024 * 1024
-EVENT_BYTES: Final = 300  # Memory of one event without its error.
+EVENT_BYTES: Final = 300  # The memory that one event takes, excluding its error message.
 
 START: Final = Position(0, 0)  # The position before all events: the log starts at index 1.
 
@@ -39,7 +40,7 @@ class Ring:
     def __init__(self) -> None:
         self._events: deque[Event] = deque()
         self.bytes_used = 0
-        self.dropped = START  # The newest event that is no longer kept.
+        self.dropped = START  # The position of the event that was dropped last.
 
     def __len__(self) -> int:
         return len(self._events)
@@ -53,7 +54,10 @@ class Ring:
         return self._events[-1].position if self._events else self.dropped
 
     def after(self, position: Position, limit: int) -> tuple[Event, ...]:
-        """The first kept events after *position*. The caller must check if some were dropped."""
+        """Return up to *limit* stored events that follow *position*.
+
+        The caller must check whether any events after *position* have already been dropped.
+        """
         start = bisect_right(self._events, position, key=_position)
         return tuple(islice(self._events, start, start + limit))
 
@@ -64,7 +68,7 @@ class Ring:
         return takewhile(lambda event: event.index == index, events)
 
     def extend(self, events: list[Event]) -> None:
-        """Add the events of an entry, and drop the oldest ones above the limits."""
+        """Add the events of a log entry. If a limit is then exceeded, drop the oldest events."""
         self._events.extend(events)
         self.bytes_used += _bytes_of_all(events)
         excess = len(self._events) - EVENTS_MAX
@@ -97,13 +101,14 @@ def _error_bytes(error: str) -> int:
     return len(error) if error.isascii() else 4 * len(error)
 
 
-ENTRIES_MAX: Final = 64  # The limit per timeline, including the submission.
+ENTRIES_MAX: Final = 64  # The maximum number of entries per timeline, including the submission.
 
 Packed = tuple[Any, ...]
 PackedEntry = tuple[int, int, int, str, str | None, int | None, int | None, str | None]
 
 EMPTY: Packed = (0,)
-# Events that timelines omit: progress changes no status, and a removed task has no timeline.
+# These events are not added to timelines. A progress report does not change the task's status, and
+# a removed task no longer has a timeline.
 LEAVE_NO_ENTRY: Final = ("progress", "removed")
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
@@ -148,7 +153,7 @@ def extended(timeline: Packed, entry: PackedEntry) -> Packed:
 
 
 def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
-    """Load a timeline from a snapshot. The function *one* makes equal strings share one object.
+    """Load a timeline from a snapshot. The function *one* interns strings to save memory.
 
     Raises:
         ValueError: the length is wrong.

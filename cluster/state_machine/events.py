@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-# Events shorten an error to this many characters. The task keeps the whole error.
+# The error message in an event is truncated to this many characters. The task keeps the whole
+# error.
 ERROR_TOLD_MAX: Final = 256
 
 
 class Position(NamedTuple):
-    """The position of an event, the same on every node, so a reader can continue on any node."""
+    """The position of an event. It is the same on every node, so a reader can resume anywhere."""
 
     index: int  # type: ignore[assignment]  # The log index; hides tuple.index.
     offset: int  # The number of the event within its log entry.
@@ -31,8 +32,8 @@ class Event(NamedTuple):
     attempt: int | None = None
     error: str | None = None
     node: str | None = None  # The node that the worker is connected to, or the new leader.
-    # The schedule that the event is about, or that submitted the task. Since state machine version
-    # 3: see `values_of_event`.
+    # The schedule that the event is about, or the schedule that submitted the task. This field was
+    # added in state machine version 3 (see `values_of_event`).
     schedule: str | None = None
     # The user who caused the event: the name of the user's access token. Like `schedule`, this
     # field exists since state machine version 3.
@@ -45,9 +46,9 @@ class Event(NamedTuple):
 
 
 def values_of_event(event: Event) -> tuple[Any, ...]:
-    """The values to pack.
+    """The field values of *event*, for serialization.
 
-    The last two are left out if unset, as older releases do not know them.
+    `schedule` and `by` are left out if they are unset, because older releases cannot read them.
     """
     if event.by is not None:
         return event

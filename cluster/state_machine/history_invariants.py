@@ -33,7 +33,7 @@ def _page(page: Page) -> Iterator[str]:
 
 
 def _timelines(state: State) -> Iterator[str]:
-    """Each timeline is sorted, within its limit, and ends with the task's status."""
+    """Each timeline is sorted and not too long, and its last entry has the task's status."""
     for task in (task for space in state.spaces.values() for task in space.listing):
         if task.run is None:
             continue
@@ -51,7 +51,7 @@ def _timelines(state: State) -> Iterator[str]:
 
 
 def _ring(state: State) -> Iterator[str]:
-    """The newest events are sorted and within their limits."""
+    """The stored events are sorted, and their number and total size are within the limits."""
     kept = list(state.ring)
     if len(kept) > event_history.EVENTS_MAX or state.ring.bytes_used > event_history.BYTES_MAX:
         yield (

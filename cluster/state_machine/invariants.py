@@ -1,6 +1,7 @@
-"""The invariants of the state between two commands, each checked by a full scan. For tests only.
+"""Invariants that hold between any two commands. Each is checked by a full scan. For tests only.
 
-They define how all derived data follows from the tasks and workers.
+They also specify how all derived data, such as counters and indexes, is computed from the tasks and
+workers.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from quorate.cluster.state_machine.tasks import leases, outcomes, suspects, time
 
 
 def check(machine: StateMachine) -> list[str]:
-    """One sentence per violated invariant; empty if all hold."""
+    """Return a message for each violated invariant, or an empty list if all invariants hold."""
     state = machine.state
     return [sentence for rule in _RULES for sentence in rule(state)]
 
@@ -46,15 +47,15 @@ def _memory(state: State) -> Iterator[str]:
         yield f"bytes_ended is {state.bytes_ended}, expected {ended}"
     kinds = Counter(task.kind.plain for _, task in _all_tasks(state))
     if kinds != {kind: shared.tasks for kind, shared in state.kinds.shared.items()}:
-        yield "the shared kinds do not match the tasks"
+        yield "the SharedKind records do not match the tasks"
     for _, task in _all_tasks(state):
         kind = task.kind
         if state.kinds.shared.get(kind.plain) is not kind:
-            yield f"task {task.id} has a copy of its kind instead of the shared record"
+            yield f"task {task.id} has a copy of its SharedKind instead of the shared record"
         space = state.spaces[kind.namespace]
         home = space.queues.by_name[kind.queue]
         if (kind.space, kind.home, kind.level) != (space, home, home.level(kind.priority)):
-            yield f"the kind of task {task.id} refers to the wrong namespace or queue"
+            yield f"the SharedKind of task {task.id} refers to the wrong namespace or queue"
     moments = Counter(task.created for _, task in _all_tasks(state))
     for _, task in _all_tasks(state):
         if moments[task.created] != task.created.tasks:
@@ -77,9 +78,9 @@ def _spaces(state: State) -> Iterator[str]:
             yield f"{name}: {ran} completed runs counted by type, {tally.completed_ever} in total"
         there = tally.submitted_ever - tally.removed_ever
         if there != len(space.tasks):
-            yield f"{name}: {there} tasks by the counters, {len(space.tasks)} in the table"
+            yield f"{name}: the counters say {there} tasks, the table has {len(space.tasks)}"
         if sorted(space.workers.values(), key=by_number) != list(space.roster):
-            yield f"{name}: the roster does not match the workers, or is out of order"
+            yield f"{name}: the worker list does not match the workers, or is out of order"
         active = sum(worker.status is WorkerStatus.ACTIVE for worker in space.workers.values())
         if tally.workers_active != active:
             yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
@@ -101,9 +102,9 @@ def _tasks(state: State) -> Iterator[str]:
         if (run.lease_token or 0) > state.newest_token:
             yield f"task {task.id} has token {run.lease_token}, the newest is {state.newest_token}"
         if run.late_token is not None and task.status is not TaskStatus.PENDING:
-            yield f"task {task.id} is {task.status}, but has a late token"
+            yield f"task {task.id} is {task.status}, but still accepts a lost worker's token"
         if run.late_token not in (None, run.lease_token):
-            yield f"task {task.id}: late token {run.late_token} is not its newest token"
+            yield f"task {task.id}: late_token {run.late_token} is not its newest token"
         if run.attempts > task.kind.policy.max_attempts or run.killed > DELIVERIES_KILLED_MAX:
             yield (
                 f"task {task.id} has {run.attempts} attempts and {run.killed} lost workers; "
@@ -129,7 +130,7 @@ def _unstarted(state: State) -> Iterator[str]:
 
 
 def _workers(state: State) -> Iterator[str]:
-    """The free slots of each worker match its newest offer."""
+    """Each worker's number of free slots is consistent with its latest `Offer` command."""
     for worker in _all_workers(state):
         free = worker.slots - len(worker.leases)
         held_max = SLOTS_MAX if state.machine_version >= AHEAD_FROM else worker.slots
@@ -170,7 +171,7 @@ def _leases(state: State) -> Iterator[str]:
 
 
 def _members(state: State) -> Iterator[str]:
-    """Each worker is in its group, and in `groups.reserved` if and only if it is reserved."""
+    """Each worker is in its worker group. `groups.reserved` lists exactly the reserved workers."""
     for worker in _all_workers(state):
         group = state.groups.of_worker.get(worker.number)
         if group is not None and group.members.get(worker.number) is not worker:
@@ -191,7 +192,10 @@ def _suspects(state: State) -> Iterator[str]:
     for sub_queue in state.ready.suspects:
         there = sub_queue.partition.suspects.values()
         if sub_queue not in there or sub_queue.tasks.first is None:
-            yield f"suspects {sub_queue.type} of {sub_queue.partition.key} are empty or not indexed"
+            yield (
+                f"the sub-queue for suspects of type {sub_queue.type} in {sub_queue.partition.key} "
+                "is empty or not indexed"
+            )
         if (
             state.units_left
             and not sub_queue.partition.is_paused
@@ -200,7 +204,7 @@ def _suspects(state: State) -> Iterator[str]:
             free = suspects.free_worker(state, suspects.groups_of(sub_queue))
             if free is not None:
                 key = sub_queue.partition.key
-                yield f"suspects {sub_queue.type} of {key} wait, but worker {free.id} is free"
+                yield f"{key}: suspects of type {sub_queue.type} wait, but worker {free.id} is free"
 
 
 def _holds(worker: Worker, task: Task | None, token: int) -> bool:
@@ -233,7 +237,7 @@ def _due(state: State) -> Iterator[str]:
 
 
 def _sessions(state: State) -> Iterator[str]:
-    """Each worker has one deadline, and the sessions are sorted by it."""
+    """Each worker is either in `sessions` or in `lost`, and `sessions` is sorted by deadline."""
     there = sorted(worker.number for worker in _all_workers(state))
     if sorted([*state.sessions, *state.lost]) != there:
         yield "the sessions do not match the workers"

@@ -14,7 +14,8 @@ It reads no clock and does no I/O. Its caller does the following for every log e
     machine.seal(raw, codec.pack_outcome(applied.replies, applied.events))
 
 The caller also proposes a `Tick` when `next_deadline` is reached. A command is validated before it
-changes the state. A refusal is a reply; an exception is a bug.
+changes the state. An invalid command gets a `Refused` reply. If a command raises an exception, that
+is a bug.
 """
 
 from __future__ import annotations
@@ -70,7 +71,10 @@ class Applied(NamedTuple):
 
 
 class Deadline(NamedTuple):
-    """When the next `Tick` is needed, by each clock. A past time means that due work remains."""
+    """When the next `Tick` is needed, in cluster time and in wall time.
+
+    A time in the past means that some actions are already due but have not been processed.
+    """
 
     cluster_ms: int | None
     wall_ms: int | None
@@ -80,7 +84,11 @@ class StateMachine:
     """The task queue and the worker registry."""
 
     def __init__(self, *, lease_ms: int = 15_000, heartbeat_ms: int = 5_000) -> None:
-        """Start empty. All nodes must use the same intervals until a `BeginTerm` sets them."""
+        """Start empty.
+
+        *lease_ms* and *heartbeat_ms* apply until a `BeginTerm` command replaces them, so all nodes
+        must pass the same values.
+        """
         self.state = State(lease_ms=lease_ms, heartbeat_ms=heartbeat_ms)
         self.state_hash = bytes(HASH_BYTES)
 
@@ -137,7 +145,7 @@ class StateMachine:
 
     @property
     def unplanned_schedules(self) -> int:
-        """How many schedules need their next moments from the leader."""
+        """How many schedules are waiting for the leader to compute their next run times."""
         return len(self.state.schedules.unplanned)
 
     @property
@@ -156,7 +164,8 @@ class StateMachine:
     ) -> Applied:
         """Apply the commands of a log entry, then run the actions that are due at its timestamps.
 
-        Neither clock goes backward: an earlier time is replaced by the newest one seen.
+        Cluster time and wall time never go backward. If the entry has an earlier timestamp than the
+        previous entry, the previous timestamp is used.
         """
         state = self.state
         before = state.now

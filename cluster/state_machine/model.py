@@ -1,9 +1,9 @@
 """The replicated records: tasks, workers and leases, and their sort keys.
 
-Plain data: only the modules of `cluster.state_machine` change it. Times are integer milliseconds.
-*Cluster time* advances only while there is a leader; *wall time* always advances and never goes
-backward (the state machine receives both, see `machine.py`). Wall time plus
-`State.calendar_offset_ms` is calendar time.
+The records are plain data, and only the modules of `cluster.state_machine` change them. Times are
+integer milliseconds. *Cluster time* advances only while there is a leader. *Wall time* always
+advances and never goes backward. Each log entry carries both times (see `machine.py`). Wall time
+plus `State.calendar_offset_ms` is calendar time.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.state import Space
     from quorate.cluster.state_machine.tasks.durations import TypeDurations
 
-# The maximum number of slots per worker. It lets one log entry handle all of a worker's tasks.
+# The maximum number of slots per worker. It is low enough that a single log entry can process all
+# of a worker's tasks.
 SLOTS_MAX: Final = 1_000
 AHEAD_TYPES_MAX: Final = 100  # How many task types a worker may prefetch.
 PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
-DELIVERIES_KILLED_MAX = 3  # A task fails when this many of its workers in a row were lost.
+# A task becomes a dead letter when its worker is lost this many times in a row.
+DELIVERIES_KILLED_MAX = 3
 
 
 class TaskStatus(StrEnum):
@@ -46,11 +48,12 @@ class TaskStatus(StrEnum):
 
     @property
     def is_final(self) -> bool:
-        """Whether the task has ended: only an explicit retry changes its status again."""
+        """Whether the task has ended. After that, only an explicit retry changes its status."""
         return self in FINAL
 
 
-# Frequently called code uses these names, because `TaskStatus.PENDING` takes 0.15 µs (Python 3.11).
+# Hot paths use these aliases, because each lookup of an enum member such as `TaskStatus.PENDING`
+# takes 0.15 µs (Python 3.11).
 PENDING: Final = TaskStatus.PENDING
 PROCESSING: Final = TaskStatus.PROCESSING
 RETRYING: Final = TaskStatus.RETRYING
@@ -60,7 +63,8 @@ FAILED: Final = TaskStatus.FAILED
 FINAL: Final = frozenset({COMPLETED, FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED})
 WAITING: Final = (SCHEDULED, TaskStatus.BLOCKED, PENDING, RETRYING)  # Neither running nor ended.
 
-_NUMBER_BITS: Final = 40  # The bits of a `due_key` for the task's number: enough for 10^12 tasks.
+# How many bits of a `due_key` hold the task number. This is enough for 10^12 tasks.
+_NUMBER_BITS: Final = 40
 
 
 class WorkerStatus(StrEnum):
@@ -82,7 +86,7 @@ class Moment:
     term: int
     cluster_ms: int
     wall_ms: int
-    tasks: int = 0  # How many of the tasks that this entry submitted are still kept.
+    tasks: int = 0  # How many tasks submitted in this log entry are still stored.
 
     @property
     def plain(self) -> tuple[int, int, int, int]:
@@ -91,7 +95,10 @@ class Moment:
 
 
 class SharedKind:
-    """A kind of task, with references to its namespace and queue that save repeated lookups."""
+    """The fields that many tasks share (a `Kind`), as one record that all these tasks refer to.
+
+    The record also refers directly to the namespace and the queue, to avoid repeated lookups.
+    """
 
     __slots__ = (
         "argument",
@@ -137,17 +144,17 @@ class SharedKind:
         self.holds_key = plain.holds_key
         self.is_limited = plain.tenant is not None or bool(plain.limits)
         self.space = space
-        self.home = home  # The queue of the tasks of this kind.
+        self.home = home  # The queue that these tasks belong to.
         self.level = home.level(plain.priority)  # The queue's pending tasks of this priority.
         self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
-        self.tasks = 0  # How many tasks have this kind.
+        self.tasks = 0  # How many tasks share this record.
         # The wait and run times of this task type; None before the first run.
         self.durations: TypeDurations | None = None
-        # The sub-queue or lane that holds the pending tasks of this kind. It is valid only while
-        # there are such tasks.
+        # The list (`SubQueue` or `Lane`) in which these tasks wait while they are pending. The
+        # reference is valid only while at least one of them waits there.
         self.head: Head | None = None
-        # A cache of the gates that these tasks must pass, and the `FlowControl.version` of the
-        # cache.
+        # A cache of the gates (concurrency and rate limiters) that apply to these tasks. It is
+        # valid while `gates_version` equals `FlowControl.version`.
         self.gates: tuple[tuple[Gate, int], ...] = ()
         self.gates_version = 0
 
@@ -190,14 +197,16 @@ RaisedException = tuple[int, int, bytes, str | None]
 class Run:
     """Data about a task's runs. Details are kept only for the newest run.
 
-    It is created when the task is leased for the first time, or ends without a lease.
-    `deliveries` counts all leases of the task, `attempts` only failed runs.
+    The record is created when the task's status first changes. `deliveries` counts all leases of
+    the task. `attempts` counts only the runs that failed.
     """
 
     worker_id: str | None = None
     lease_token: int | None = None  # The token of the newest lease; kept after the task ends.
-    accepted_token: int | None = None  # The token whose outcome was accepted, to recognize repeats.
-    # The token of a lost worker, which is accepted until the task is leased again.
+    # The lease token of the last accepted result or failure. It is used to detect duplicates.
+    accepted_token: int | None = None
+    # The lease token of a lost worker. A result or failure with this token is still accepted until
+    # the task is leased again.
     late_token: int | None = None
     started_at_ms: int | None = None
     finished_at_ms: int | None = None
@@ -205,8 +214,8 @@ class Run:
     leased_at_ms: int | None = None  # Cluster time of the newest lease.
     attempts: int = 0
     deliveries: int = 0
-    # How many workers in a row were lost while they ran the task. For a suspect, only losses while
-    # it ran alone are counted.
+    # How many workers in a row were lost while they ran the task. If `is_suspect` is set, only
+    # workers that had no other task are counted.
     killed: int = 0
     cancel_requested: bool = False
     progress: bytes | None = None
@@ -218,12 +227,12 @@ class Run:
     timeline: tuple[Any, ...] = (0,)
     # Whether the task must run in isolation because its worker was lost: see `suspects.py`.
     is_suspect: bool = False
-    # The numbers of the workers that could not start the task since its last attempt.
+    # The `Worker.number` of each worker that has failed to start the task since its last attempt.
     unstarted_by: tuple[int, ...] = ()
     # The exceptions of the newest failed attempts, oldest first.
     exceptions: tuple[RaisedException, ...] = ()
     code_version: str | None = None  # The version of the code that ran the task last.
-    timeout: int | None = None  # When the run times out, in cluster time: a `due_key`.
+    timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
 
 @dataclass(slots=True, eq=False)
@@ -242,14 +251,20 @@ class Task:
     expires_at_ms: int | None = None  # Wall time at which the task expires if still waiting.
     # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
     is_dated: bool = False
-    # Whether the task holds its key, which blocks other tasks with that key: see `keys.py`.
+    # Whether the task holds the lock on its ordering key. While it does, other tasks with the same
+    # key must wait (see `keys.py`).
     has_key: bool = False
     run: Run | None = None
-    timer: int | None = None  # Next start, retry, expiry or removal, in wall time: a `due_key`.
+    # The time of the task's next start, retry, expiry or removal, encoded by `due_key`. It is wall
+    # time, except that a task waiting for a `run_at` date uses calendar time.
+    timer: int | None = None
 
 
 def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, number: int) -> Task:
-    """Return a pending task with default values. Unlike `Task.__init__`, this can be compiled."""
+    """Return a pending task with default values.
+
+    Unlike `Task.__init__`, this function can be compiled by mypyc.
+    """
     task = Task.__new__(Task)
     task.id, task.payload, task.kind = id_, payload, kind
     task.status, task.created, task.number, task.turn = PENDING, created, number, 0
@@ -259,7 +274,7 @@ def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, numb
 
 
 def blank_run() -> Run:
-    """Return the same as `Run()`. Unlike `Run.__init__`, this can be compiled."""
+    """Return the same as `Run()`. Unlike `Run.__init__`, this function can be compiled by mypyc."""
     run = Run.__new__(Run)
     run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
@@ -273,17 +288,19 @@ def blank_run() -> Run:
 
 
 def key_of(task: Task) -> str | None:
-    """The key of *task*, if any."""
+    """The ordering key of *task*, if it has one."""
     return None if task.extras is None else task.extras.key
 
 
 # The order of waiting tasks. Tasks with a higher priority go first, and tasks with the same
-# priority go in order of arrival. Waiting makes up for a lower priority, so no task waits forever.
+# priority go in order of arrival. A task that has waited long enough goes before newer tasks of
+# higher priority, so no task starves.
 
-# Waiting this long, in cluster time, is worth as much as one priority level.
+# For each `AGEING_MS` of cluster time that a task waits, it effectively gains one priority level.
 AGEING_MS: Final = 300_000
-# A *place* is a unique, increasing sequence number derived from cluster time. A task gets a place
-# when it becomes pending, and a new one when it ends.
+# A *place* is a unique, increasing sequence number derived from cluster time. A task gets one when
+# it becomes pending, to record the order of arrival. It gets another when it ends, to record the
+# order in which tasks ended.
 PLACES_PER_MS: Final = 1 << 20
 # The minimum gap between two `place` numbers. It is larger than the number of priorities.
 PLACE_STEP: Final = 1 << 4
@@ -293,22 +310,23 @@ by_turn: Final = attrgetter("turn")
 
 
 def turn_of(place: int, priority: int) -> int:
-    """A sort key for waiting tasks, unique for each place and priority.
+    """The sort key of a waiting task, computed from its arrival number (*place*) and priority.
 
-    One priority level counts as much as arriving `AGEING_MS` earlier. The extra 1 for each level
-    prevents equal keys, because places are multiples of `PLACE_STEP`, which is larger than the
-    number of priorities.
+    One priority level counts as much as arriving `AGEING_MS` earlier.
+
+    No two tasks get the same key. Arrival numbers are multiples of `PLACE_STEP`, and the `+ 1` in
+    `_TURNS_PER_LEVEL` gives each priority a different remainder modulo `PLACE_STEP`.
     """
     return place - priority * _TURNS_PER_LEVEL
 
 
 def place_of(turn: int, priority: int) -> int:
-    """The inverse of `turn_of`: recover a task's arrival position from its sort key."""
+    """The inverse of `turn_of`: recover a task's arrival number from its sort key."""
     return turn + priority * _TURNS_PER_LEVEL
 
 
 def due_key(ms: int, number: int) -> int:
-    """A sort key: by time, then by task number."""
+    """Pack a time and a task number into one integer that sorts by time, then by number."""
     return ms << _NUMBER_BITS | number
 
 
@@ -319,7 +337,7 @@ def due_ms(key: int) -> int:
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A worker's session. The session has a deadline; its leases have none."""
+    """A worker's session. Its leases have no deadlines of their own and expire with the session."""
 
     id: str
     name: str
@@ -332,26 +350,30 @@ class Worker:
     status: WorkerStatus
     started_at_ms: int  # Wall time.
     last_heartbeat_ms: int  # Wall time.
-    deadline_ms: int  # Cluster time at which the session is lost, or a lost worker is forgotten.
+    # The cluster time at which the session expires. For a lost worker, the time at which its record
+    # is removed.
+    deadline_ms: int
     leases: dict[int, str]  # Lease token -> task id, oldest lease first.
-    epoch: int = 0  # The epoch of the newest offer; older offers are ignored.
+    # The sequence number of the latest `Offer`. Offers with a lower number are ignored.
+    epoch: int = 0
     free_slots: int = 0  # How many more tasks the worker's latest `Offer` allows.
     is_standing: bool = False  # Whether a freed slot is refilled without a new `Offer`.
     tasks_processed: int = 0
     number: int = 0  # Increases in the order of registration.
-    asked: int = 0  # The slots stated in the newest offer.
-    # The highest lease token at the time of the worker's newest offer. Leases granted under this
-    # offer have higher tokens.
+    asked: int = 0  # The number of slots in the latest `Offer`.
+    # The highest lease token in the cluster when the worker's latest `Offer` was applied. The
+    # leases granted since then have higher tokens.
     epoch_token: int = 0
     # The token of the worker's newest lease. Among equally loaded workers, the worker with the
     # lowest token gets the next task.
     newest_token: int = 0
     is_silent: bool = False  # If true, the worker gets no tasks until it sends a message.
-    # If true, the worker gets no other task until it has run a suspect task in isolation.
+    # If true, the worker gets no other task until it has run a suspect (a task whose previous
+    # worker was lost) in isolation.
     is_reserved: bool = False
     blocked_slots: int = 0  # How many slots cannot take tasks, according to the last heartbeat.
     code_version: str | None = None  # The version of the user's program, if the worker states it.
-    attempts_failed: int = 0  # Failed attempts; `tasks_processed` includes them.
+    attempts_failed: int = 0  # How many attempts failed. They also count in `tasks_processed`.
     # How many tasks of each type the worker wants to prefetch: see `Offer`.
     ahead: tuple[tuple[str, int], ...] = ()
     # The worker's sort key in its worker group. It is set only while the worker has free slots.

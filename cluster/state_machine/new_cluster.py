@@ -1,7 +1,7 @@
 """Prepares the state of a backup for a new cluster. It does not change any task.
 
-The old cluster may have continued after the backup. The new cluster must therefore not use any log
-position or lease token that the old one may have used since then.
+The old cluster may have kept running after the backup was taken. The new cluster must therefore not
+use any log position or lease token that the old one may have used since then.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Moment
 
-LEAP = 1_000_000_000  # The new numbers are at least this much higher than those of the backup.
-# The new log indexes and lease tokens are derived from the current time, so they are unused even if
-# a backup is restored several times. No cluster writes entries or gives leases faster than these
-# numbers grow. An index times 65,536 must stay below 2**63, because long polls derive their epochs
-# from it.
+# The new log index and lease token are at least this much higher than those in the backup.
+LEAP = 1_000_000_000
+# The new log indexes and lease tokens are derived from the current time, so they do not repeat even
+# if the same backup is restored several times. This works because no cluster writes entries or
+# grants leases faster than the two rates below. A long poll multiplies the log index by 65,536 to
+# get the epoch of its `Offer`, and that product must stay below 2**63.
 ENTRIES_PER_MS = 10
 LEASES_PER_MS = 1_000
 

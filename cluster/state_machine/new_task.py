@@ -1,7 +1,8 @@
-"""A task as it is submitted: its kind, its options, and what makes it unique.
+"""The records that describe a submitted task: its fields, options and deduplication settings.
 
-Plain data, like `model.py`. Logs and snapshots contain these records, so new fields are added at
-the end, and `values_of_kind` and `values_of_extras` leave them out for older releases.
+Plain data, like `model.py`. Logs and snapshots contain these records, so new fields must be added
+at the end. `values_of_kind` and `values_of_extras` omit the newer fields if none is set, so that
+older releases can read the records.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ PRIORITY_NORMAL = 4
 
 
 class Backoff(NamedTuple):
-    """The delay before a retry: initial * multiplier ** (failures - 1), at most max, ± jitter."""
+    """Exponential backoff between retries.
+
+    The delay is `initial * multiplier ** (failures - 1)`, capped at `max_ms`, plus or minus jitter.
+    """
 
     initial_ms: int = 5_000
     multiplier_thousandths: int = 2_000
@@ -55,31 +59,33 @@ class Kind(NamedTuple):
     namespace: str = DEFAULT_NAMESPACE
     # Older releases do not know the following fields, so `values_of_kind` omits them if unset.
     #
-    # Options that the submitter did not set, one bit each, in the order of `TypeOptions`.
+    # A bit mask of the options that the submitter did not set. The bits are in the order of the
+    # option fields of `TypeOptions`.
     left_out: int = 0
     # The handler parameter that receives the payload, if the submitter specified one.
     argument: str | None = None
-    # Metadata from the type's options; `meta` in `Extras` takes precedence.
+    # The default metadata of the task type. It applies only if the task's `Extras.meta` is empty.
     meta: tuple[tuple[str, str], ...] = ()
-    # The submitted values of `queue`, `priority`, `policy`, `requires` and `limits`, if the options
-    # of the type have replaced any of them.
+    # The values of `queue`, `priority`, `policy`, `requires` and `limits` as they were submitted.
+    # This is set only if the task type's default options have changed the record.
     submitted: tuple[Any, ...] | None = None
     schedule: str | None = None  # The schedule that submitted the tasks.
     tenant: str | None = None  # A queue is shared fairly between its tenants.
     # How many units of each limit a running task uses, sorted by the limit's name.
     limits: tuple[tuple[str, int], ...] = ()
-    # Whether a failed task keeps its key until it is retried or removed.
+    # If true, a failed task keeps its ordering key locked. The later tasks with that key then wait
+    # until the failed task is retried or removed.
     holds_key: bool = False
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> Kind:
-        """Build a kind from unpacked *values*, in which the policy is a plain tuple."""
+        """Build a `Kind` from unpacked *values*, in which the policy is a plain tuple."""
         kind = cls(*values)
         max_attempts, backoff, *limits = cast("tuple[Any, ...]", kind.policy)
         return kind._replace(policy=Policy(max_attempts, Backoff(*backoff), *limits))
 
 
-_KIND_FIELDS = 7  # The first fields of a kind, which every version of Quorate knows.
+_KIND_FIELDS = 7  # The number of leading `Kind` fields that every release of Quorate can read.
 _LATER_DEFAULTS = Kind("", "")[_KIND_FIELDS:]
 
 
@@ -89,7 +95,10 @@ def values_of_kind(kind: Kind) -> tuple[Any, ...]:
 
 
 def kind_as_submitted(kind: Kind) -> tuple[Any, ...]:
-    """The values as submitted, before the type's defaults were applied. Used to detect repeats."""
+    """The values as submitted, before the type's defaults were applied.
+
+    They are compared to detect a repeated submission.
+    """
     values: tuple[Any, ...] = kind[:_KIND_FIELDS]
     limits = kind.limits
     if kind.submitted is not None:
@@ -117,7 +126,10 @@ class TypeOptions(NamedTuple):
 
 
 class Unique(NamedTuple):
-    """How a unique task is compared with earlier tasks. If one is equal, no new task is added."""
+    """How a unique task is compared with earlier tasks.
+
+    If an earlier task is equal to it, the new task is not added.
+    """
 
     digest: bytes  # A hash computed by the gateway. Tasks that count as equal have the same hash.
     among: UniqueAmong
@@ -126,7 +138,7 @@ class Unique(NamedTuple):
 
 
 class Extras(NamedTuple):
-    """Fields that few tasks use. A task without any of them has None instead."""
+    """Fields that few tasks use. If a task uses none of them, its `extras` is None."""
 
     meta: tuple[tuple[str, str], ...] = ()
     traceparent: str | None = None
@@ -148,7 +160,7 @@ class Extras(NamedTuple):
 
 
 NO_EXTRAS = Extras()
-_EXTRAS_FIELDS = 3  # The first fields of extras, which every version of Quorate knows.
+_EXTRAS_FIELDS = 3  # The number of leading `Extras` fields that every release of Quorate can read.
 
 
 def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
@@ -171,8 +183,9 @@ class NewTask(NamedTuple):
     id: str  # A lower-case UUID, from the submitter or the gateway.
     payload: bytes
     kind: Kind
-    delay_ms: int = 0  # The delay after the wall time of the log entry.
-    run_at_ms: int | None = None  # Wall time; takes precedence over `delay_ms`.
+    # The start delay, counted from the wall time of the log entry that submits the task.
+    delay_ms: int = 0
+    run_at_ms: int | None = None  # Calendar time. It takes precedence over `delay_ms`.
     extras: Extras | None = None
     idempotency: Idempotency | None = None
 

@@ -1,4 +1,6 @@
-"""The queries of the state machine: one frozen type each, typed by its answer.
+"""The queries of the state machine.
+
+Each query is a frozen dataclass, whose type parameter is the type of its answer.
 
 Queries never change the state. Answers are frozen copies. A query for a list examines a limited
 number of records and returns a cursor for the next page.
@@ -67,7 +69,7 @@ class TaskView(NamedTuple):
     code_version: str | None = None  # The version of the code that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
     key: str | None = None
-    holds_key: bool = False  # Whether the task keeps its key after it has failed.
+    holds_key: bool = False  # Whether the task keeps its ordering key locked after it has failed.
     tenant: str | None = None
     limits: tuple[tuple[str, int], ...] = ()  # How many units of each limit the task uses.
     unique: Unique | None = None
@@ -96,7 +98,7 @@ class WorkerView(NamedTuple):
     started_at_ms: int
     last_heartbeat_ms: int
     node: str
-    epoch: int  # The epoch of the newest offer.
+    epoch: int  # The sequence number of the worker's latest `Offer`.
     blocked_slots: int
     code_version: str | None
     attempts_failed: int
@@ -126,13 +128,14 @@ class Progress(NamedTuple):
     """Optional data that is sent with a lease, such as the task's last progress report."""
 
     lease_token: int
-    progress: bytes | None  # The last report of this run or an earlier one.
+    progress: bytes | None  # The latest progress report, from this run or an earlier run.
     content_type: str | None
     argument: str | None = None  # The handler parameter that receives the payload.
     failed_starts: int = 0  # How many times in a row workers could not start the task.
     # For a task submitted by a schedule, the time at which the schedule was due.
     scheduled_for_ms: int | None = None
-    waited_ms: int | None = None  # How long the task was pending; None if it has no trace context.
+    # How long the task was pending. This is set only for tasks that have a trace context.
+    waited_ms: int | None = None
 
 
 class Counts(NamedTuple):
@@ -155,9 +158,9 @@ class TaskTimeline(NamedTuple):
 
 
 class EventSpan(NamedTuple):
-    """The range of events that are kept. A reader that continues from `oldest` misses none."""
+    """The range of events that are kept. All events after the position `oldest` can be read."""
 
-    oldest: Position  # The position of the newest event that is no longer kept.
+    oldest: Position  # The position of the event that was dropped last.
     newest: Position
 
 
@@ -213,7 +216,8 @@ class FailureGroup(NamedTuple):
 
     type: str
     pattern: str  # See `error_patterns.py`.
-    # The first line of the errors, if it is short and all tasks share it. Otherwise the pattern.
+    # The first line of the error message, if that line is short and the same for all these tasks.
+    # Otherwise this field repeats `pattern`.
     error: str
     failures: int
     first_ms: int  # When the first of these tasks failed.
@@ -224,7 +228,7 @@ class FailureGroup(NamedTuple):
 
 
 class Failures(NamedTuple):
-    """The groups of the examined dead letters, and the cursor to continue from."""
+    """The examined dead letters in groups, and the cursor to continue from."""
 
     groups: tuple[FailureGroup, ...]
     next: int | None
@@ -232,7 +236,7 @@ class Failures(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ListFailures(Query[Failures]):
-    """The dead letters that match, by type and pattern of the error, the newest first."""
+    """The matching dead letters, grouped by task type and error pattern, newest first."""
 
     filter: TaskFilter = ANY_TASK
     cursor: int | None = None  # The `next` cursor of the previous answer.
@@ -251,7 +255,7 @@ class GetWorker(Query[WorkerView | None]):
 
 @dataclass(frozen=True, slots=True)
 class ListWorkers(Query[WorkerPage]):
-    """All workers, including remembered lost ones, oldest first."""
+    """All workers, oldest first. Recently lost workers are included."""
 
     limit: int = 1_000
     cursor: int | None = None  # The `next` cursor of the previous page.
@@ -263,7 +267,8 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
     """The current leases of a worker, in the order in which they were granted."""
 
     worker_id: str
-    above: int = 0  # Only leases with higher tokens are included. The others are not read.
+    # Include only the leases whose token is greater than this. Older leases are not scanned.
+    above: int = 0
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -272,7 +277,7 @@ class WorkerProgress(Query[tuple[Progress, ...]]):
     """The `Progress` records of a worker's leased tasks. Empty records are omitted."""
 
     worker_id: str
-    above: int = 0  # Only leases with higher tokens are included.
+    above: int = 0  # Include only the leases whose token is greater than this.
     namespace: str = DEFAULT_NAMESPACE
 
 
@@ -305,7 +310,10 @@ class Span(Query[EventSpan]):
 
 @dataclass(frozen=True, slots=True)
 class EventsAfter(Query[Events | EventsGone]):
-    """The first events after a position; none if this node has not reached it yet."""
+    """The events that follow a position, up to *limit*.
+
+    The answer is empty if this node has not yet applied the log up to that position.
+    """
 
     position: Position
     limit: int = event_history.EVENTS_MAX
@@ -322,7 +330,7 @@ class QueueView(NamedTuple):
 
 
 class QueuePage(NamedTuple):
-    """Queues by name, and the cursor of the next page."""
+    """A page of queues, sorted by name, and the cursor of the next page."""
 
     queues: tuple[QueueView, ...]
     next: str | None
@@ -337,7 +345,11 @@ class DeadPage(NamedTuple):
 
 
 class OperationView(NamedTuple):
-    """An operation's progress. `done` may stay below `total`, because tasks change meanwhile."""
+    """An operation's progress.
+
+    `done` may never reach `total`, because a task that was counted at the start can change its
+    status before the operation gets to it.
+    """
 
     id: str
     kind: OperationKind

@@ -1,8 +1,10 @@
 """The commands that act on queues, and on many tasks at once.
 
-A command that may affect more tasks than one log entry can handle starts an operation, whose id
-comes from the gateway. The command is answered at once. This log entry and the following ones do
-the work. See `commands.py` for the form of all commands.
+Some commands may affect more tasks than one log entry can process. Such a command starts a
+background *operation* and is answered at once. The work is spread over the command's own log entry
+and the following entries. The gateway supplies the operation's id.
+
+The commands follow the conventions in `commands.py`.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class PauseQueue(Command[PauseChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class ResumeQueue(Command[PauseChanged | Refused]):
-    """Lease a paused queue's tasks again."""
+    """Resume a paused queue, so that workers get its tasks again."""
 
     op: ClassVar[str] = "resume_queue"
     queue: str
@@ -56,7 +58,8 @@ class Started(NamedTuple):
 class PurgeQueue(Command[Started | Refused]):
     """Remove the waiting tasks of a queue: scheduled, blocked, pending and retrying ones.
 
-    Tasks submitted later stay, and so do tasks that are running when the purge reaches them.
+    Tasks that are submitted after this command are not removed. Neither are tasks that are running
+    when the purge reaches them.
     """
 
     op: ClassVar[str] = "purge_queue"
@@ -67,9 +70,9 @@ class PurgeQueue(Command[Started | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class RetryDead(Command[Started | Refused]):
-    """Retry dead letters as `Retry` does: all, or those of a type, a queue, or both.
+    """Apply `Retry` to all dead letters, optionally filtered by queue, by type or by both.
 
-    Tasks that fail later are not included.
+    Tasks that fail after this command are not retried.
     """
 
     op: ClassVar[str] = "retry_dead"
@@ -83,13 +86,13 @@ class RetryDead(Command[Started | Refused]):
 class ActOnTasks(Command[Started | Refused]):
     """Retry, cancel or delete the tasks that match a filter. Since state machine version 3.
 
-    Tasks that are submitted or end later are not included.
+    A task is not affected if it is submitted after this command, or if it ends after this command.
     """
 
     op: ClassVar[str] = "act_on_tasks"
     operation_id: str
     action: OperationKind  # RETRY, CANCEL or DELETE.
-    filter: TaskFilter  # The times in it are calendar time.
+    filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
 
 

@@ -32,7 +32,7 @@ def _queues(namespace: str, space: Space) -> Iterator[str]:
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
     if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled])):
-        yield f"{namespace}: the queues differ from those that have tasks or are paused"
+        yield f"{namespace}: the queues differ from those that have tasks or settings or are paused"
     if queues.with_settings != len(settled):
         yield f"{namespace}: {queues.with_settings} queues counted with settings, which is wrong"
     if [queue.name for queue in queues] != sorted(queues.by_name):
@@ -59,7 +59,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
     for priority, level in queue.pending.items():
         turns = [task.turn for task in level if task.kind.priority == priority]
         if len(turns) != len(level) or turns != sorted(turns):
-            yield f"queue {name}: the level of priority {priority} has wrong tasks or order"
+            yield f"queue {name}: the list for priority {priority} is unsorted or has wrong tasks"
 
 
 def _partitions(state: State) -> Iterator[str]:
@@ -86,7 +86,7 @@ def _dead(namespace: str, space: Space) -> Iterator[str]:
 
 
 def _operations(state: State) -> Iterator[str]:
-    """Open and finished operations are listed separately, and no more than the limits allow."""
+    """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
     known = state.operations
     for part, is_finished in ((known.open, False), (known.finished, True)):
         for key, operation in part.items():
@@ -111,13 +111,13 @@ def _operations(state: State) -> Iterator[str]:
 
 
 def _keys(state: State) -> Iterator[str]:
-    """Each key is in the index, and the keys are sorted by the time at which they are forgotten."""
+    """Each idempotency key is in the index, and the keys are sorted by expiry time."""
     moments = []
     for remembered in state.keys:
         moments.append(remembered.until_ms)
         if state.keys.find(remembered.slot) is not remembered:
             yield f"the key of task {remembered.task_id} is missing from the index"
     if moments != sorted(moments):
-        yield "the keys are not sorted by end time"
+        yield "the idempotency keys are not sorted by expiry time"
     if len(moments) > idempotency.KEYS_MAX:
         yield f"{len(moments)} idempotency keys are remembered; the limit is {idempotency.KEYS_MAX}"

@@ -1,7 +1,7 @@
 """Answers queries that search tasks.
 
-One answer examines a limited number of tasks, so that it takes a few milliseconds. To get the rest,
-the caller continues from the cursor in the answer.
+Each query examines a limited number of tasks, so that it takes only a few milliseconds. To get the
+rest, the caller continues from the cursor in the answer.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from quorate.cluster.state_machine.views import task_view
 def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """A page of the tasks that match.
 
-    The next page starts below the number in this page's cursor.
+    The cursor is a task number. The next page contains the tasks with lower numbers.
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
@@ -76,7 +76,10 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
 
 
 def list_failures(state: State, query: ListFailures) -> Failures:
-    """Group a batch of dead letters, newest first. The cursor is the last examined sort key."""
+    """Group a batch of dead letters, newest first.
+
+    The cursor is the sort key of the last task examined.
+    """
     bound = state.newest_place + 1 if query.cursor is None else query.cursor
     tasks = list(islice(state.space(query.namespace).dead.before(bound), EXAMINED_MAX))
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
@@ -104,7 +107,10 @@ def list_failures(state: State, query: ListFailures) -> Failures:
 
 
 def joined(later: FailureGroup, earlier: FailureGroup) -> FailureGroup:
-    """Join two groups with the same pattern. The tasks in *earlier* failed first."""
+    """Join two groups with the same pattern.
+
+    The tasks in *earlier* must have failed before those in *later*.
+    """
     return later._replace(
         error=later.error if later.error == earlier.error else later.pattern,
         failures=later.failures + earlier.failures,
@@ -118,7 +124,8 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
     dates = [calendar.date_ms(state, _run_of(task).finished_at_ms or 0) for task in tasks]
     steps = [0] * FAILURE_STEPS
     for date_ms in dates:
-        # A node's clock may be behind the time of the newest failures.
+        # `until_ms` comes from a node's own clock, which may be slow. Count failures after that
+        # time in the last bucket.
         age = max(0, until_ms - 1 - date_ms) // FAILURE_STEP_MS
         if age >= FAILURE_STEPS:
             break

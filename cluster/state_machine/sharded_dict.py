@@ -1,7 +1,9 @@
-"""A table by id, split into many small dicts so that no insertion is slow.
+"""A map from ids to values, split into many small dicts so that no insertion is slow.
 
-A growing dict is copied as a whole, which takes 47 ms at 700,000 keys. The last characters of a key
-select its dict. `hash()` is not used, because it differs between processes.
+When a Python dict runs out of space, all its entries are copied. That takes 47 ms for 700,000 keys.
+
+The last characters of a key determine which dict holds it. `hash()` is not used for this, because
+its results differ between processes.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ class Table(Generic[V]):
             del self._parts[ending]
 
     def items(self) -> Iterator[tuple[str, V]]:
-        """All items. Their order differs between nodes, so use this only for checks."""
+        """All items. Their order differs between nodes, so use this only to check invariants."""
         for part in self._parts.values():
             yield from part.items()
 

@@ -1,8 +1,9 @@
 """A sorted collection, used for waiting tasks, timers and listings.
 
-It is a list of short sorted lists. Appending, taking the first and removing from the middle stay
-cheap at a million records, without tombstones or large copies. A record costs only the eight bytes
-of its reference, because its key is read from the record.
+It is a list of short sorted lists. Even with a million records, it is cheap to append a record, to
+take the first one, or to remove one from the middle. None of these operations needs tombstones or
+large copies. A record costs only the eight bytes of its reference, because its key is read from the
+record.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ class Ordered(Generic[R]):
     __slots__ = ("_blocks", "_floors", "_key", "first")
 
     def __init__(self, key: Callable[[R], Any]) -> None:
-        self.first: R | None = None  # The record with the lowest key, which is read most often.
+        # The record with the lowest key. It is cached because it is read so often.
+        self.first: R | None = None
         self._key = key
         self._blocks: list[list[R]] = []
-        # A lower bound of the keys of each block except the first.
+        # For each block, a lower bound of its keys. The first block may also contain lower keys.
         self._floors: list[Any] = []
 
     def __len__(self) -> int:
@@ -85,7 +87,7 @@ class Ordered(Generic[R]):
             del block[BLOCK_RECORDS:]
 
     def extend(self, records: list[R]) -> None:
-        """Insert sorted *records*, which usually follow all existing ones."""
+        """Insert sorted *records*. This is fastest if they sort after all existing records."""
         blocks = self._blocks
         last = blocks[-1] if blocks else None
         if last is None or len(last) + len(records) > BLOCK_RECORDS:

@@ -1,8 +1,8 @@
 """The whole replicated state: plain data, and the methods that record events.
 
 The logic that changes the state is in other modules. Data derived from tasks and workers
-(sub-queues, worker groups, timers, counters, the listing) is kept here too; `invariants.py` defines
-how it follows from them.
+(sub-queues, worker groups, timers, counters, the listing) is kept here too. `invariants.py`
+specifies what the derived data must contain.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from quorate.cluster.state_machine.tasks.type_options import OptionsByType
 
 
 class Kinds:
-    """The kinds of all tasks that are kept. Tasks of equal kinds share one record."""
+    """The `SharedKind` records of all stored tasks. Tasks with equal `Kind` values share one."""
 
     __slots__ = ("_newest", "shared")
 
     def __init__(self) -> None:
         self.shared: dict[Kind, SharedKind] = {}
-        # For each tenant, the kind that was looked up last. The next task mostly has the same kind,
-        # and comparing objects takes much less time than hashing a kind.
+        # A cache of the record that was looked up last for each tenant. The next task usually needs
+        # the same record, and an identity check is much faster than hashing a `Kind`.
         self._newest: dict[str | None, SharedKind] = {}
 
     def find(self, kind: Kind) -> SharedKind | None:
-        """The shared record for *kind*, if any task is of this kind."""
+        """The shared record for *kind*, or None if no stored task uses one."""
         newest = self._newest.get(kind.tenant)
         if newest is not None and newest.plain is kind:
             return newest
@@ -56,11 +56,11 @@ class Kinds:
         return shared
 
     def add(self, shared: SharedKind) -> None:
-        """Add a kind that no task has yet."""
+        """Add a new record, before the first task uses it."""
         self.shared[shared.plain] = self._newest[shared.tenant] = shared
 
     def remove(self, shared: SharedKind) -> None:
-        """Remove a kind that no task has any more."""
+        """Remove a record after the last task that used it was removed."""
         del self.shared[shared.plain]
         if self._newest.get(shared.tenant) is shared:
             del self._newest[shared.tenant]
@@ -147,8 +147,8 @@ class State:
         "unique_tasks",
         "units_left",
     )
-    # `memory/freeing.py` deletes these attributes. In a compiled class, this works only if they are
-    # named here.
+    # `memory/freeing.py` deletes these attributes. In a class compiled by mypyc, only the
+    # attributes listed here can be deleted.
     __deletable__ = (
         "groups",
         "dated",
@@ -180,10 +180,12 @@ class State:
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
         self.now = Moment(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
-        # Who sent the command that is being applied, if the command is signed.
+        # Who sent the command that is being applied, if it is wrapped in `Signed`.
         self.actor: str | None = None
         self.ring = Ring()  # The newest events of all entries.
-        self.units_left = 0  # How many more due actions the current entry may process.
+        # The remaining work budget of the current log entry. Each due action, such as a timeout,
+        # uses at least one unit.
+        self.units_left = 0
 
         self.calendar_offset_ms = 0  # Calendar time minus wall time.
         self.machine_version = 1  # The state machine version in use: see `versions.py`.
@@ -196,10 +198,11 @@ class State:
         self.newest_place = 0
         self.newest_token = 0
 
-        # Workers by number, earliest deadline first: a new deadline moves a worker to the end.
+        # The workers, keyed by worker number, with the earliest deadline first. Renewing a session
+        # moves the worker to the end.
         self.sessions: OrderedDict[int, Worker] = OrderedDict()
         self.lost: OrderedDict[int, Worker] = OrderedDict()
-        self.grace_until_ms = 0  # Cluster time before which no session is lost.
+        self.grace_until_ms = 0  # No session expires before this cluster time.
         self.timeouts: Ordered[Task] = Ordered(by_timeout)  # Running tasks that may time out.
         self.timers: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in wall time.
         self.dated: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in calendar time.
@@ -221,7 +224,7 @@ class State:
         return space
 
     def open_kind(self, plain: Kind) -> SharedKind:
-        """Create the record of a kind that no task has yet."""
+        """Create the `SharedKind` for *plain*, which must not have one yet."""
         space = self.open_space(plain.namespace)
         kind = SharedKind(plain, space, space.queues.open(plain.queue))
         self.kinds.add(kind)
@@ -247,7 +250,7 @@ class State:
             self.unique_tasks.ended(task, task.extras.unique)
 
     def submitted(self, kind: SharedKind, tasks: list[Task]) -> None:
-        """Record the submission of tasks of one kind."""
+        """Add a `submitted` event for each of *tasks*, which all share *kind*."""
         now = self.now
         events = self.events
         for task in tasks:
@@ -282,7 +285,7 @@ class State:
         attempt: int | None = None,
         error: str | None = None,
     ) -> None:
-        """Record a task's transition after it was made, with the lease token if a run caused it."""
+        """Add an event after *task* has changed. If a run caused it, include the lease token."""
         now = self.now
         run = task.run
         token = None
@@ -291,7 +294,7 @@ class State:
         if error is not None:
             error = error[:ERROR_TOLD_MAX]
         events = self.events
-        # This takes a third of the time of `Event(…)`, and each task has at least three events.
+        # `_new` is three times as fast as `Event(…)`, and each task has at least three events.
         event = _new(
             Event,
             (
@@ -309,7 +312,7 @@ class State:
                 error,
                 None,
                 task.kind.schedule,
-                None if kind == "leased" else self.actor,  # A lease is never a user's action.
+                None if kind == "leased" else self.actor,  # Users do not grant leases.
             ),
         )
         events.append(event)
@@ -326,7 +329,7 @@ class State:
             self.bytes_used -= sizes.timeline_bytes(timeline)
 
     def happened_to_worker(self, kind: str, worker: Worker) -> None:
-        """Record a worker's transition after it was made."""
+        """Add an event for a worker's transition. Call this after the worker has changed."""
         self.happened_to_cluster(kind, worker_id=worker.id, status=worker.status, node=worker.node)
 
     def happened_to_cluster(
@@ -340,7 +343,7 @@ class State:
         schedule: str | None = None,
         error: str | None = None,
     ) -> None:
-        """Record a transition that belongs to no task."""
+        """Add an event that is not about a single task."""
         self.events.append(
             Event(
                 index=self.now.index,

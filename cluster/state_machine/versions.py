@@ -1,11 +1,11 @@
 """The state machine version, which defines the valid log commands and what they do.
 
-The version is part of the state, so every node switches to new rules at the same entry. The leader
-raises the version (`cluster/replication/upgrade.py`). In a new cluster, it does so immediately. In
-an upgraded cluster, it does so on an operator's request or after an hour. Until then, nodes can be
-rolled back to the previous release. New commands, fields and outcomes may be proposed and applied
-only after the state has reached their version. Before that, every entry gives the same replies,
-events and snapshots as with the previous release.
+The version is part of the state, so every node switches to the new behaviour at the same log entry.
+The leader raises the version (`cluster/replication/upgrade.py`). In a new cluster, it does so
+immediately. In an upgraded cluster, it does so on an operator's request or after an hour. Until
+then, nodes can be rolled back to the previous release. New commands, fields and outcomes may be
+proposed and applied only after the version has been raised to the one that introduced them. Before
+that, every entry gives the same replies, events and snapshots as with the previous release.
 
 Version 2: a run's progress is kept for the next run (`leases.grant`).
 
@@ -14,12 +14,12 @@ Version 3:
   (`calendar.py`).
 - A worker keeps each task for at least `lease_ms`, and all its messages renew the session
   (`leases.renew`).
-- When a worker is lost, its tasks run alone next, and only a task that ran alone is blamed for
-  the loss (`suspects.py`).
+- When a worker is lost, each of its tasks is retried in isolation. The loss is counted against a
+  task only if the worker had no other task (`suspects.py`).
 - Workers set default options for their task types (`type_options.py`).
-- A run that never started is not an attempt (`outcomes.fail_unstarted`).
+- A run whose handler could not start does not count as an attempt (`outcomes.fail_unstarted`).
 - A task keeps the exceptions of its failed attempts (`exceptions.py`).
-- Heartbeats say how many slots of a worker are blocked, and these get no tasks
+- Heartbeats say how many slots of a worker are blocked, and blocked slots get no tasks
   (`workers.heartbeat`).
 - Workers state the version of their code, and the state counts the failed attempts of each worker
   (`workers.register`, `outcomes.fail_attempt`).

@@ -1,4 +1,4 @@
-"""Answers queries with frozen copies of data in the state, which it never changes."""
+"""Answers queries with immutable copies of data from the state. It never changes the state."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ from quorate.cluster.state_machine.tasks.operations import Operation
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.waiting import waiting
 
-_NO_RUN = Run()  # Stands for the run of a task that was never leased.
+_NO_RUN = Run()  # The default values for a task that has no `Run` record.
 
 
 def get_task(state: State, query: GetTask) -> TaskView | None:
@@ -81,7 +81,7 @@ def list_workers(state: State, query: ListWorkers) -> WorkerPage:
     for worker in following:
         bound = worker.number
         found.append(_worker(state, worker))
-        # Each lease counts too, because the page lists the worker's tasks.
+        # Each lease also counts against `EXAMINED_MAX`, because the page lists the worker's tasks.
         examined += 1 + len(worker.leases)
         if len(found) >= query.limit or examined >= EXAMINED_MAX:
             break
@@ -290,7 +290,8 @@ def _positions(
     """The position of each timeline entry's event; None if the event is no longer kept."""
     found: list[Position | None] = []
     for entry_index, group in groupby(reversed(entries), key=_index_of):
-        # Newest first, because the oldest events of an entry are dropped first.
+        # Match from newest to oldest, because the oldest events of this log entry may already have
+        # been dropped.
         events = reversed([*state.ring.of_entry(entry_index)])
         own = (event for event in events if event.task_id == task_id)
         found += [_position(own, entry.kind) for entry in group]
@@ -298,7 +299,7 @@ def _positions(
 
 
 def _position(events: Iterator[Event], kind: str) -> Position | None:
-    """The position of the next event of this kind."""
+    """The position of the next event in *events* that has this *kind*."""
     return next((event.position for event in events if event.kind == kind), None)
 
 

@@ -21,10 +21,10 @@ _FOR_NOTHING = Waiting()
 
 
 def waiting(state: State, task: Task) -> Waiting:
-    """The first reason that applies.
+    """Return the first reason that explains why *task* is waiting.
 
-    It is `paused`, `worker`, `key`, `limit:NAME`, `queue`, `tenant`, `rate`, `free_worker` or
-    `slot`.
+    The reason is one of `paused`, `worker`, `key`, `limit:NAME`, `queue`, `tenant`, `rate`,
+    `free_worker` or `slot`.
     """
     if task.status is not PENDING:
         return _FOR_NOTHING
@@ -92,12 +92,12 @@ def _why_closed(gate: Gate, share: int, now_ms: int) -> str:
 
 def _for_slot(task: Task, groups: list[WorkerGroup]) -> Waiting:
     if all(group.node.is_suspended for group in groups):
-        return Waiting("slot", "the leader cannot reach the nodes of the workers that serve it")
+        return Waiting("slot", "the leader cannot reach any node with a worker for this task")
     blocked_slots = sum(group.blocked_slots for group in groups)
     if task.run is not None and task.run.is_suspect:
         reason, detail = "free_worker", "the task must run alone, and all workers have other tasks"
     else:
-        reason, detail = "slot", "no worker that serves it has a free slot"
+        reason, detail = "slot", "no worker that can run this task has a free slot"
     if blocked_slots:
         slots = "1 slot is" if blocked_slots == 1 else f"{blocked_slots} slots are"
         detail += f"; {slots} blocked by handlers that do not stop"

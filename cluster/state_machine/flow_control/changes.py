@@ -63,7 +63,8 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
 def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
-    Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many.
+    Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many
+    limits.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
@@ -144,7 +145,7 @@ def _count(state: State, gate: Gate, share: int) -> None:
 
 
 def _running(state: State, namespace: str) -> Iterator[SharedKind]:
-    """The kind of each task that is leased now."""
+    """Yield the `SharedKind` record of each task that is currently leased."""
     space = state.space(namespace)
     for worker in space.workers.values():
         for task_id in worker.leases.values():

@@ -43,7 +43,7 @@ class SetLimit(Command[SettingsChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class DeleteLimit(Command[SettingsChanged | Refused]):
-    """Delete a limit. Tasks that use this name are no longer limited by it."""
+    """Delete a limit. Tasks that still name the limit then run without it."""
 
     op: ClassVar[str] = "delete_limit"
     name: str

@@ -1,9 +1,11 @@
 """Gates, which enforce concurrency and rate limits by holding back pending tasks.
 
-A gate counts the units of a limit that running tasks use. It is open for a task if the units that
-the task needs (its *share*) are free, and the rate allows another start. A `Waiter` contains
-pending tasks that need the same gates. While one of these gates is closed, the scheduler does not
-see the waiter.
+A gate is a counting semaphore combined with a rate limiter. Each running task uses some of the
+gate's units (the task's *share*). The gate is *open* for a task if enough units are free and the
+rate limit allows another task to start.
+
+A `Waiter` is a group of pending tasks that need the same gates. While one of these gates is closed,
+the scheduler skips the whole group.
 """
 
 from __future__ import annotations
@@ -13,13 +15,14 @@ from quorate.cluster.state_machine.flow_control.records import Rate
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20
 
-# Identifies a gate: the kind of limit, the namespace, the name, and the tenant, or "" if all
-# tenants share the gate. Gates whose timers are due at the same time are sorted by this key.
+# Identifies a gate by scope ("limit", "queue" or "tenant"), namespace, name and tenant. The tenant
+# is "" if all tenants share the gate. Gates whose timers are due at the same time are sorted by
+# this key.
 GateKey = tuple[str, str, str, str]
 
 
 class Waiter:
-    """A group of pending tasks that need the same number of units of the same limits."""
+    """A group of pending tasks that are subject to the same limits and need equal shares."""
 
     __slots__ = ("closed_gates", "gates")
 
@@ -31,7 +34,8 @@ class Waiter:
     def refresh(self) -> None:
         """Show the tasks to the scheduler if all gates are open; otherwise hide them.
 
-        Queue partitions do nothing here, because the scheduler looks at `closed_gates` itself.
+        `QueuePartition` does not override this method, because the scheduler checks a partition's
+        `closed_gates` directly.
         """
 
     def attach(self, gates: tuple[tuple[Gate, int], ...], now_ms: int) -> None:
@@ -86,23 +90,26 @@ class Gate:
         self.free_from = 0
         # For each waiter: how many units one task needs, and whether the gate is closed for it.
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
-        self.blocked_waiters = 0  # The number of waiters that cannot start.
-        self.largest = 1  # The most units per task that any waiter has needed so far.
+        self.blocked_waiters = 0  # The number of waiters for which this gate is closed.
+        self.largest = 1  # The highest number of units that one waiting task has ever needed.
         self.timer: tuple[int, GateKey] | None = None  # When the rate limit lets the gate reopen.
         self._interval = self._slack = 0
         self.set(concurrency, rate)
 
     @property
     def is_kept(self) -> bool:
-        """Whether this gate is stored. A tenant's gate is stored only while it is needed."""
+        """Whether this gate is stored rather than temporary.
+
+        A tenant's gate is stored only while it has running tasks, waiting tasks or a timer.
+        """
         return self.siblings is None or self.siblings.get(self.tenant) is self
 
     def set(self, concurrency: int | None, rate: Rate | None) -> None:
         """Set the limits. Call `update` afterwards."""
         self.concurrency = concurrency
         self.rate = rate
-        # Without a rate, keep the old interval. A gate that replaces this one needs it in
-        # `remember`.
+        # If *rate* is None, keep the old interval. When a new gate replaces this one, its
+        # `remember` method reads that interval.
         if rate is not None:
             # Round up, so that the rate is never exceeded.
             self._interval = -(-rate.period_ms * _STEPS_PER_MS // rate.count)

@@ -34,13 +34,13 @@ def check(state: State) -> Iterator[str]:
 
 
 def _takes_part(task: Task) -> bool:
-    """Whether a task holds its key or waits for it."""
+    """Whether a task holds the lock on its ordering key, or waits for that lock."""
     is_held = task.status is FAILED and task.has_key and task.kind.holds_key
     return is_held or not (task.status.is_final or task.status is SCHEDULED)
 
 
 def _keys(queue: Queue, due: dict[tuple[str, str], list[Task]]) -> Iterator[str]:
-    """Each key belongs to one task, and the other tasks with this key wait."""
+    """Each ordering key is locked by exactly one task, and the other tasks with this key wait."""
     for key, line in queue.keys.items():
         tasks = due.pop((queue.name, key), [])
         waiting = [] if line.waiting is None else list(line.waiting)
@@ -68,9 +68,9 @@ def _gates(state: State) -> Iterator[str]:
     gates = list(_all_gates(state))
     for gate in gates:
         if gate.used != used.pop(gate, 0):
-            yield f"gate {gate.key} counts {gate.used} in use, which is wrong"
+            yield f"gate {gate.key} counts {gate.used} units in use, which is wrong"
         if gate.siblings is not None and not (gate.used or gate.waiters or gate.timer):
-            yield f"gate {gate.key} is kept although nobody needs it"
+            yield f"gate {gate.key} is stored although no task or timer needs it"
     if used:
         yield f"running tasks use unknown gates: {[gate.key for gate in used]}"
     timed = [gate for gate in gates if gate.timer is not None]
@@ -91,7 +91,7 @@ def _waiters(state: State) -> Iterator[str]:
             if is_closed is gate.admits(share, state.flow.now_ms):
                 yield f"gate {gate.key} has the wrong open/closed state for a waiter"
             if (gate, share) not in waiter.gates:
-                yield f"gate {gate.key} has a waiter that does not need it"
+                yield f"gate {gate.key} lists a waiter whose gates do not include it"
 
 
 def _all_gates(state: State) -> Iterator[Gate]:
@@ -138,6 +138,6 @@ def _unique(state: State) -> Iterator[str]:
             if unique is not None and not task.status.is_final:
                 expected[unique_key(task.kind, unique)][task.id] = task
     if state.unique_tasks.unfinished != expected:
-        yield "the unfinished unique tasks do not match the tasks"
+        yield "the index of unfinished unique tasks does not match the task table"
     if {each.key: each for each in state.unique_tasks} != state.unique_tasks.recent:
         yield "the list of recent submissions does not match the table"

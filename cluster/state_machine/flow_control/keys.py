@@ -1,7 +1,8 @@
-"""Keys: tasks of one queue with the same key run one at a time, in the order they became due.
+"""Ordering keys: within a queue, tasks with the same key run one at a time.
 
-The first due task *holds* the key, like a lock, until it has ended, even while it waits for a
-retry. The scheduler sees only this task; the others wait here.
+They run in the order in which they became due. A key works like a lock. The first due task acquires
+it and *holds* it until the task has ended, even while the task waits for a retry. The scheduler
+sees only the task that holds the key. The other tasks with that key wait in a `KeyLine`.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ def _place(task: Task) -> int:
 
 
 class KeyLine:
-    """The task that holds a key, and the tasks that are queued behind it."""
+    """The task that holds the lock on an ordering key, and the tasks that are queued behind it."""
 
     __slots__ = ("owner", "waiting")
 
@@ -25,7 +26,7 @@ class KeyLine:
         self.waiting: Ordered[Task] | None = None  # In the order in which they became due.
 
     def remove(self, task: Task) -> None:
-        """Remove a task that waits."""
+        """Remove a task from the waiting list."""
         assert self.waiting is not None, "a task that does not hold its key must be queued"
         self.waiting.remove(task)
         if self.waiting.first is None:
@@ -33,7 +34,10 @@ class KeyLine:
 
 
 def claim(home: Queue, task: Task, key: str) -> bool:
-    """Try to acquire *key* for a due task. If another task holds it, queue up and return False."""
+    """Try to lock *key* for a due task.
+
+    If another task holds the lock, add *task* to the key's waiting list and return False.
+    """
     line = home.keys.get(key)
     if line is None:
         home.keys[key] = KeyLine(task)
@@ -55,12 +59,12 @@ def load(home: Queue, task: Task, key: str) -> None:
 
 
 def withdraw(home: Queue, task: Task, key: str) -> None:
-    """Remove a task from those that wait for its key."""
+    """Remove *task* from the waiting list of *key*."""
     home.keys[key].remove(task)
 
 
 def release(home: Queue, task: Task, key: str) -> Task | None:
-    """Release the key of an ended task. Return the task that holds the key next, if any."""
+    """Unlock the key of an ended task. Return the next task that gets the lock, if any."""
     task.has_key = False
     line = home.keys[key]
     if line.waiting is None:

@@ -1,4 +1,7 @@
-"""The registry of limits and of the gates that enforce them. Finds the gates for a given task."""
+"""The registry of limits and of the gates that enforce them.
+
+This module also finds the gates (see `gates.py`) that apply to a given task.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +29,15 @@ by_timer = attrgetter("timer")
 
 
 class Limit:
-    """A limit that operators have set."""
+    """A named concurrency or rate limit that an operator has defined."""
 
     __slots__ = ("gates", "key", "settings")
 
     def __init__(self, key: LimitKey, settings: LimitSettings) -> None:
         self.key = key
         self.settings = settings
-        # The gates by tenant, if each tenant has a separate limit. Otherwise one gate, under None.
+        # If each tenant has a separate limit, this maps each tenant to its gate. Otherwise there is
+        # one gate, stored under the key None.
         self.gates: dict[str | None, Gate] = {}
 
     def gate(self, tenant: str | None) -> Gate:
@@ -59,14 +63,18 @@ class FlowControl:
     def __init__(self) -> None:
         self.by_key: dict[LimitKey, Limit] = {}
         self.listing: Ordered[Limit] = Ordered(_by_key)
-        # For each limit name, the sub-queues whose tasks use it. The limit need not exist.
+        # For each limit name, the sub-queues whose tasks use it. Tasks may name a limit that has
+        # not been defined.
         self.sub_queues: dict[LimitKey, dict[LimitedSubQueue, None]] = {}
         self.timers: Ordered[Gate] = Ordered(by_timer)
-        # Gates whose freed units go first to suspects (tasks whose worker was lost). These gates
-        # open for other tasks later in the same log entry. See `tasks/suspects.py`.
+        # Gates that have free units again but are not reopened yet, so that suspects (tasks whose
+        # worker was lost) can take these units first. The gates are reopened for other tasks later
+        # in the same log entry. See `tasks/suspects.py`.
         self.postponed: dict[Gate, None] = {}
         self.now_ms = 0  # The cluster time of the newest entry.
-        self.version = 1  # Changes whenever a gate is removed or replaced.
+        # Incremented when a limit is added, or a gate is removed or replaced. This invalidates the
+        # cache of `gates_of`.
+        self.version = 1
 
     def add(self, limit: Limit) -> None:
         """Add a limit. The caller must then call `attach` for the waiting tasks that use it."""
@@ -81,7 +89,10 @@ class FlowControl:
         self.retire(limit.gates.values())
 
     def retire(self, gates: Iterable[Gate]) -> None:
-        """Stop using gates that were replaced. Give their waiters the new gates with `attach`."""
+        """Stop using gates that were replaced.
+
+        The caller must then call `attach` to move the waiting tasks to the new gates.
+        """
         self.version += 1
         for gate in gates:
             gate.set(None, None)
@@ -95,7 +106,7 @@ class FlowControl:
         self.attach(sub_queue, self.shared_gates(namespace, sub_queue.limits))
 
     def dismiss(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
-        """Remove a sub-queue without tasks."""
+        """Unregister a sub-queue that has become empty."""
         for name, _ in sub_queue.limits:
             there = self.sub_queues[namespace, name]
             del there[sub_queue]
@@ -104,7 +115,7 @@ class FlowControl:
         self.attach(sub_queue, ())
 
     def attach(self, waiter: Waiter, gates: Gates) -> None:
-        """Replace the gates that a waiter waits for.
+        """Replace the gates that apply to the tasks in *waiter*.
 
         Call `waiter.refresh` afterwards.
         """
@@ -113,7 +124,7 @@ class FlowControl:
             return
         waiter.attach(gates, self.now_ms)
         for gate, _ in (*former, *gates):
-            # If the gate's timer is already due, keep it. It still has to open the gate for the
+            # Do not reset a timer that is already due. It must still fire, to open the gate for the
             # other waiters.
             if gate.timer is None or gate.timer[0] > self.now_ms:
                 self.settle(gate)
@@ -143,7 +154,7 @@ class FlowControl:
         return tuple(found)
 
     def gates_of(self, kind: SharedKind) -> Gates:
-        """All gates that tasks of this *kind* must pass. They are cached in *kind*."""
+        """The gates of all limits that apply to tasks of *kind*. The result is cached in *kind*."""
         if kind.gates_version == self.version:
             return kind.gates
         home = kind.home
@@ -158,9 +169,9 @@ class FlowControl:
         return gates
 
     def settle(self, gate: Gate) -> None:
-        """Set the timer of a gate, and store a tenant's gate only while it is needed.
+        """Update the timer of *gate*. Call this after each change to a gate.
 
-        Call it after each change of a gate.
+        A tenant's gate is also stored here if it is in use, and discarded if it is not.
         """
         timer = None
         if gate.rate is not None:

@@ -1,4 +1,7 @@
-"""Queries about limits, and their answers. See `state_machine/queries.py` for their form."""
+"""Queries about limits, and their answers.
+
+They follow the conventions in `state_machine/queries.py`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ class LimitView(NamedTuple):
 
 
 class LimitPage(NamedTuple):
-    """Limits by name, and the cursor of the next page."""
+    """A page of limits, sorted by name, and the cursor of the next page."""
 
     limits: tuple[LimitView, ...]
     next: str | None
@@ -37,7 +40,10 @@ class GetLimit(Query[LimitView | None]):
 
 @dataclass(frozen=True, slots=True)
 class ListLimits(Query[LimitPage]):
-    """The limits by name. The cursor is the name of the last limit on the previous page."""
+    """List the limits, sorted by name.
+
+    The cursor is the name of the last limit on the previous page.
+    """
 
     limit: int = 100
     cursor: str | None = None

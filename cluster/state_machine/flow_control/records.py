@@ -9,7 +9,7 @@ WEIGHT_MAX = 1_000
 
 
 class Rate(NamedTuple):
-    """How many tasks may start in a period, evenly spread: one every `period_ms / count` ms.
+    """A rate limit of *count* task starts per period, spaced `period_ms / count` ms apart.
 
     After an idle period, up to *burst* tasks may start at once.
     """
@@ -22,7 +22,7 @@ class Rate(NamedTuple):
 class LimitSettings(NamedTuple):
     """The settings of a limit, which apply to all tasks that use it. None means unlimited."""
 
-    concurrency: int | None = None  # The units that all running tasks together may use.
+    concurrency: int | None = None  # How many units all running tasks may use in total.
     rate: Rate | None = None
     per_tenant: bool = False  # Whether each tenant has a separate limit.
 
@@ -39,8 +39,8 @@ class QueueSettings(NamedTuple):
     max_concurrency: int | None = None  # How many tasks of the queue may run at a time.
     rate: Rate | None = None
     max_length: int | None = None  # How many tasks may wait. Further tasks are refused.
-    # How often a worker that serves several queues takes a task of this queue, compared with the
-    # other queues.
+    # The queue's weight in fair scheduling. A worker that serves several queues takes tasks from
+    # them in proportion to their weights.
     weight: int = 1
     tenant_concurrency: int | None = None  # How many tasks of each tenant may run.
     tenant_rate: Rate | None = None
@@ -64,6 +64,6 @@ NO_SETTINGS = QueueSettings()
 class UniqueAmong(StrEnum):
     """Which earlier tasks a unique task is compared with."""
 
-    WAITING = "waiting"  # Tasks that have not started yet.
+    WAITING = "waiting"  # Unfinished tasks that are not running at present.
     UNFINISHED = "unfinished"
     RECENT = "recent"  # Tasks submitted in the last `Unique.period_ms`, with any status.

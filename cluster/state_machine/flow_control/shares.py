@@ -2,10 +2,12 @@
 
 Each tenant has a counter, which grows whenever one of the tenant's tasks starts. The higher the
 tenant's weight, the less the counter grows. The tenant with the lowest counter is next. If several
-tenants have the lowest counter, the tenant that has waited longest is next. When the first task of
-a tenant arrives, the tenant waits for one round, as if it had just been served. A tenant therefore
-gains no advantage by submitting tasks one at a time. Queues with weights take turns in the same
-way.
+tenants have the lowest counter, the tenant that has waited longest is next.
+
+When a tenant with no waiting tasks submits one, its counter is set as if one of its tasks had just
+started. So a tenant cannot get ahead of the others by submitting its tasks one at a time.
+
+If queues have weights, the next queue is chosen in the same way, with a counter for each queue.
 """
 
 from __future__ import annotations
@@ -26,16 +28,17 @@ class Tenant:
     __slots__ = ("heads", "rank", "served", "since")
 
     def __init__(self, served: int, since: int) -> None:
-        # The sub-queues and lanes that hold the tenant's pending tasks.
+        # The lists (`SubQueue` or `Lane`) that hold the tenant's pending tasks.
         self.heads: dict[Waiter, None] = {}
         self.set(served, since)
 
     def set(self, served: int, since: int) -> None:
         """Set the tenant's counter to *served*.
 
-        *since* is the value that `Tenants.starts` had when the tenant was last served.
+        *since* breaks ties between equal counters. It is the value that `Tenants.starts` had when
+        the tenant's latest task started.
 
-        A new tenant counts as served at the moment when its first task arrives.
+        For a new tenant, it is the value when its first task arrived.
         """
         self.served = served
         self.since = since
@@ -51,12 +54,14 @@ class Tenants:
 
     def __init__(self, weights: Mapping[str, int]) -> None:
         self.weights = weights
-        self.clock = 0  # The highest counter that any tenant had when it was served.
+        # The virtual time: the highest counter that any tenant has had when one of its tasks
+        # started.
+        self.clock = 0
         self.starts = 0  # How many tasks have started.
         self.by_name: dict[str | None, Tenant] = {}
 
     def join(self, name: str | None, head: Waiter) -> Tenant:
-        """Register *head*, a sub-queue or lane, with the tenant *name*. Return the tenant."""
+        """Record that the task list *head* belongs to the tenant *name*. Return the tenant."""
         tenant = self.by_name.get(name)
         if tenant is None:
             tenant = self.by_name[name] = Tenant(self.clock + self._step(name), self.starts)
@@ -64,7 +69,7 @@ class Tenants:
         return tenant
 
     def leave(self, name: str | None, head: Waiter) -> None:
-        """Unregister *head*, an empty sub-queue or lane, from the tenant *name*."""
+        """Remove the task list *head*, which has become empty, from the tenant *name*."""
         tenant = self.by_name[name]
         del tenant.heads[head]
         if not tenant.heads:
@@ -79,14 +84,15 @@ class Tenants:
         tenant = self.by_name.get(name)
         if tenant is None:
             return  # The task was a suspect, and the tenant has no other tasks.
-        # A tenant that could not be served for a while gets no extra turns afterwards.
+        # The new counter is based on `clock`, so a tenant that was blocked for a while cannot catch
+        # up at the expense of the others.
         self.clock = max(self.clock, tenant.served)
         if len(self.by_name) == 1:
             return
         self.starts += 1
         tenant.set(self.clock + self._step(name), self.starts)
-        # A tenant with only one sub-queue or lane needs no refresh here, because removing the task
-        # will refresh it.
+        # The tenant's rank has changed, so its task lists must be re-sorted. If its only list holds
+        # the starting task, that happens anyway when the task is removed from the list.
         if is_suspect or len(tenant.heads) > 1:
             for head in list(tenant.heads):
                 head.refresh()
@@ -96,7 +102,10 @@ class Tenants:
 
 
 class QueueTurns:
-    """The fair scheduling state of a namespace's queues. Used only if a queue has a weight."""
+    """The fair scheduling state of a namespace's queues.
+
+    It is used only if at least one queue has a weight other than 1.
+    """
 
     __slots__ = ("clock", "weighted")
 

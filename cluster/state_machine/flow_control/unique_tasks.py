@@ -1,6 +1,7 @@
-"""Unique tasks: if an equal task exists, a submission returns it instead of adding another one.
+"""Unique tasks: submitting a duplicate returns the existing task instead of adding a new one.
 
-Uniqueness is checked only at submission, so it can never block a later status change.
+Uniqueness is checked only at submission. A later status change, such as a retry, is therefore never
+refused because an equal task exists.
 """
 
 from __future__ import annotations
@@ -45,12 +46,13 @@ class UniqueTasks:
     __slots__ = ("_ends", "recent", "unfinished")
 
     def __init__(self) -> None:
-        self.unfinished: dict[UniqueKey, dict[str, Task]] = {}  # The inner tables are by task id.
+        # Each inner dict maps task ids to tasks.
+        self.unfinished: dict[UniqueKey, dict[str, Task]] = {}
         self.recent: dict[UniqueKey, Submission] = {}
         self._ends: Ordered[Submission] = Ordered(_by_end)
 
     def __iter__(self) -> Iterator[Submission]:
-        """The recent submissions, in the order in which they are forgotten."""
+        """The recent submissions, in the order in which their records expire."""
         return iter(self._ends)
 
     def find(self, kind: Kind, unique: Unique, now_ms: int) -> str | None:
@@ -90,7 +92,7 @@ class UniqueTasks:
         self._ends.add(submission)
 
     def next_ms(self) -> int | None:
-        """The wall time at which the next submission is forgotten."""
+        """The wall time at which the next submission record expires."""
         first = self._ends.first
         return None if first is None else first.until_ms
 

@@ -9,7 +9,10 @@ from quorate.cluster.state_machine.state import State
 
 
 def take(state: State, task: Task) -> None:
-    """Count a newly leased task against its limits. Call this before it leaves its sub-queue."""
+    """Count a newly leased task against its limits.
+
+    Call this before the task is removed from its sub-queue.
+    """
     kind = task.kind
     home = kind.home
     if home.tenants is not None:
@@ -58,7 +61,11 @@ def reopen(state: State, gate: Gate) -> None:
 
 
 def reopen_postponed(state: State) -> None:
-    """Give ordinary tasks the units that were held back for suspects but not used."""
+    """Reopen the gates in `FlowControl.postponed`.
+
+    Suspects (tasks whose worker was lost) have had the first chance to take the freed units.
+    Ordinary tasks may now take the rest.
+    """
     while state.flow.postponed:
         gate, _ = state.flow.postponed.popitem()
         reopen(state, gate)
@@ -68,7 +75,8 @@ def _show(state: State, waiter: Waiter) -> None:
     """Make the next scheduler pass consider the tasks that a limit was blocking."""
     groups = state.groups
     if isinstance(waiter, QueuePartition):
-        # An empty partition must not affect scheduling, because snapshots omit empty partitions.
+        # Ignore an empty partition. Snapshots omit empty partitions, so a node that has loaded a
+        # snapshot would otherwise schedule differently.
         if waiter.count:
             groups.look_again(each for each in waiter.groups if each.available.first is not None)
         return

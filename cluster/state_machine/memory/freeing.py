@@ -1,7 +1,8 @@
 """Frees a replaced state in small steps, because it may be large.
 
-It breaks reference cycles itself, because the garbage collector of a running node ignores old
-objects. The state must not be in use any more.
+This module breaks the state's reference cycles explicitly. The garbage collector would not free
+them, because a running node excludes old objects from collection (`gc.freeze`). The state must not
+be in use any more.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ _STATE_PARTS = (
     *("ready", "groups", "kinds", "spaces", "now"),
 )
 KEYS_A_STEP = 1_000
-# The listing comes last: it refers to the tasks in the order in which they were allocated. So
-# memory is returned gradually instead of all at the end.
+# `listing` is freed last, so that it holds the last reference to each task. It has the tasks in the
+# order in which they were allocated. Freeing them in that order returns memory gradually instead of
+# all at the end.
 _SPACE_PARTS = (
     "dead",
     "queues",
@@ -84,7 +86,7 @@ def _open(waiter: Waiter) -> None:
 
 
 def _drop(record: State | Space, names: tuple[str, ...]) -> Iterator[None]:
-    """Delete each attribute. Collections of all tasks are first emptied in small steps."""
+    """Delete each attribute. Large collections are first emptied in small steps."""
     for name in names:
         part = getattr(record, name)
         delattr(record, name)

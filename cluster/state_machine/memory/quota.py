@@ -1,9 +1,10 @@
 """The memory quota of tasks: what is refused and what is evicted when it is used up.
 
 Tasks that have not ended may use six eighths of `memory_bytes_max`; beyond that, submissions are
-refused. When everything together exceeds seven eighths, the tasks that ended first are evicted. So
-at least one eighth is left for the newest results. The last eighth is for data that is always
-accepted: leases, results, errors and workers.
+refused. When total use exceeds seven eighths, ended tasks are evicted, starting with those that
+ended first. The eighth between these two thresholds is therefore available for recently ended tasks
+and their results. The last eighth is headroom for data that is never refused: leases, results,
+errors and workers.
 """
 
 from __future__ import annotations
@@ -18,15 +19,17 @@ from quorate.cluster.state_machine.state import Space, State
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
-# If unfinished tasks use more parts than this, new exceptions are not stored.
+# If unfinished tasks use more parts than this, the exceptions of further failed attempts are not
+# stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
 
 
 def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
-    """Reserve memory for new tasks and *keys* new idempotency keys, or refuse.
+    """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
-    The memory for new `Kind` and `Moment` records is not included: `share` adds it later.
+    *keys* is the number of new keys. The records that tasks share (`Kind` and `Moment`) are not
+    included. The function `share` accounts for them later.
     """
     need = sizes.KEY_BYTES * keys
     for new in tasks:
@@ -35,7 +38,10 @@ def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
 
 
 def claim_bytes(state: State, need: int, *, what: str) -> Refused | None:
-    """Reserve *need* bytes for tasks or schedules, or refuse. The message begins with *what*."""
+    """Reserve *need* bytes for tasks or schedules, or return a refusal.
+
+    *what* is the beginning of the refusal's message.
+    """
     most = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
     left = min(unended_bytes_max(most) - unended, most - state.bytes_used)
@@ -72,9 +78,10 @@ def is_left_for_details(state: State, size: int) -> bool:
 
 
 def next_evicted(state: State) -> Task | None:
-    """The task to evict if the limit is exceeded.
+    """The next task to evict, or None if memory use is within the eviction threshold.
 
-    Tasks are evicted in the order in which they ended, but dead letters come last.
+    Tasks are evicted in the order in which they ended, but dead letters are evicted only when no
+    other ended task is left.
     """
     if state.bytes_used <= state.memory_bytes_max // _PARTS * _PARTS_KEPT:
         return None
@@ -94,7 +101,11 @@ def _first_dead(space: Space) -> Task | None:
 
 
 def share(state: State, plain: Kind, count: int) -> SharedKind:
-    """Return the `SharedKind` for *count* new tasks, and account for the records they share."""
+    """Return the `SharedKind` for *count* new tasks.
+
+    If these are the first tasks to use this record or the current `Moment`, add the size of that
+    record to `bytes_used`.
+    """
     kind = state.kinds.find(plain) or state.open_kind(plain)
     if not kind.tasks:
         state.bytes_used += sizes.kind_bytes(plain)
@@ -107,7 +118,7 @@ def share(state: State, plain: Kind, count: int) -> SharedKind:
 
 
 def count_out(state: State, task: Task) -> None:
-    """Subtract the memory of a removed task, and of shared data that no other task uses."""
+    """Subtract a removed task from `bytes_used`, with any shared records that only it used."""
     size = sizes.task_bytes(task)
     if task.status.is_final:
         state.bytes_ended -= size
@@ -131,8 +142,8 @@ def bytes_ended(state: State) -> int:
 def bytes_used(state: State) -> int:
     """The expected value of `state.bytes_used`, from a full scan.
 
-    Events, operations and paused queues are not included: they have limits of their own, a few MiB
-    in all.
+    Events, operations and paused queues are not included. They have separate limits, which add up
+    to a few MiB.
     """
     tasks = [task for space in state.spaces.values() for task in space.tasks.values()]
     workers = [worker for space in state.spaces.values() for worker in space.workers.values()]

@@ -1,9 +1,9 @@
 """Memory estimates for each record, and task counters per namespace.
 
-The estimates are computed from the lengths of the fields, so they are the same on every node;
-nothing is measured at run time. The constants were measured with CPython 3.11 on 64-bit Linux
-(`benchmarks/accounting.py`) and include a record's fields and its entries in tables and sorted
-lists. Measure them again after adding a field.
+The estimates are computed from the lengths of the fields, so they are the same on every node.
+Nothing is measured at run time. The constants were measured with CPython 3.11 on 64-bit Linux
+(`benchmarks/accounting.py`). Each constant covers a record's fields and its entries in tables and
+sorted lists. Measure the constants again after adding a field.
 """
 
 from __future__ import annotations
@@ -33,19 +33,24 @@ ENDED_BYTES: Final = 100  # Additional size of an ended task: its removal timer.
 ENTRY_BYTES: Final = 100  # Size of one transition in a timeline.
 EXTRAS_BYTES: Final = 140
 UNSTARTED_BYTES: Final = 40  # Additional size of a task for each worker that could not start it.
-EXCEPTION_BYTES: Final = 180  # Size of one exception without its description, which is a blob.
+# Size of one stored exception. `blob_bytes` gives the size of its description.
+EXCEPTION_BYTES: Final = 180
 TYPE_OPTIONS_BYTES: Final = 700
-SCHEDULE_BYTES: Final = 2_000  # Size of a schedule with its next moments.
+SCHEDULE_BYTES: Final = 2_000  # Size of a schedule, including its next run times.
 SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submitted.
-MOMENT_BYTES: Final = 187  # Size of a `Moment`, which exists while a task of its log entry is kept.
-KIND_BYTES: Final = 1_500  # Size of a kind with its sub-queue, queue partition and counters.
+# Size of a `Moment` (the index and timestamps of a log entry). It is stored as long as any task
+# that the entry submitted.
+MOMENT_BYTES: Final = 187
+# Size of a `Kind` record with its sub-queue, queue partition and counters.
+KIND_BYTES: Final = 1_500
 WORKER_BYTES: Final = 1_000
 # Size of an idempotency key, or of the deduplication record of a unique task.
 KEY_BYTES: Final = 500
-KEYED_BYTES: Final = 500  # Additional size of a task with a key: its entry in the table of keys.
+# Additional size of a task with an ordering key: its entry in `Queue.keys`.
+KEYED_BYTES: Final = 500
 UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
-LIMITED_BYTES: Final = 2_000  # Additional size of a kind with a tenant or limits.
-# The part of a lease in the `Worker` record; `RUN_BYTES` includes the rest.
+LIMITED_BYTES: Final = 2_000  # Additional size of a `Kind` that has a tenant or limits.
+# Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
 
 # A task with an empty payload and no optional fields.
@@ -60,7 +65,8 @@ def blob_bytes(blob: bytes | None) -> int:
 def text_bytes(text: str | None) -> int:
     """Size of a string.
 
-    One character outside ASCII may make all others larger, and Python also stores the UTF-8 form.
+    A non-ASCII string counts as 8 bytes per character. Python may need up to 4 bytes for every
+    character of such a string, and also stores a UTF-8 copy.
     """
     if text is None:
         return 0
@@ -84,7 +90,7 @@ def task_bytes(task: Task) -> int:
 
 
 def new_task_bytes(new: NewTask) -> int:
-    """Size of a task before it is added."""
+    """The size that a submitted task will have once it is added."""
     _, payload, kind, delay_ms, run_at_ms, extras, _ = new
     size = _PLAIN_BYTES + len(payload)
     if delay_ms > 0 or run_at_ms is not None or kind.policy.ttl_ms is not None:
@@ -132,7 +138,7 @@ def exceptions_bytes(exceptions: tuple[RaisedException, ...]) -> int:
 
 
 def timeline_bytes(timeline: event_history.Packed) -> int:
-    """Size of a task's later transitions, including the errors in them."""
+    """Size of a task's timeline (its transitions after submission), including error messages."""
     size = 0
     for at in range(event_history.FIELDS, len(timeline), event_history.FIELDS):
         size += ENTRY_BYTES + text_bytes(timeline[at])  # The error is the last field of an entry.
@@ -140,7 +146,7 @@ def timeline_bytes(timeline: event_history.Packed) -> int:
 
 
 def kind_bytes(kind: Kind) -> int:
-    """Size of a kind, independent of the number of its tasks."""
+    """Size of a `Kind` record, which is counted once however many tasks share it."""
     size = KIND_BYTES + _words_bytes(kind)
     if kind.tenant is not None or kind.limits:
         size += LIMITED_BYTES + text_bytes(kind.tenant)
@@ -186,7 +192,7 @@ UNBOUNDED_BYTES: Final = (1 << 63) - 1  # The memory limit until a leader sets o
 
 
 class Tally:
-    """Counters of a namespace: `submitted_ever - removed_ever` tasks exist."""
+    """The counters of a namespace. Its current task count is `submitted_ever - removed_ever`."""
 
     __slots__ = ("by_status", "completed_ever", "removed_ever", "submitted_ever", "workers_active")
 

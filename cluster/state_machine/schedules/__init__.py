@@ -1,1 +1,1 @@
-"""Schedules: they submit a task whenever a cron expression or an interval says so."""
+"""Schedules, which submit tasks periodically, according to a cron expression or an interval."""

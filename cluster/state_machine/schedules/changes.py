@@ -22,14 +22,14 @@ from quorate.cluster.state_machine.schedules.records import Schedule
 from quorate.cluster.state_machine.state import State
 
 SCHEDULES_FROM = 3  # The first state machine version with schedules.
-SCHEDULES_MAX = 100_000  # The limit for all namespaces together.
+SCHEDULES_MAX = 100_000  # The maximum number of schedules across all namespaces.
 
 
 def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     """Create or replace a schedule.
 
-    Refused: UPGRADE_PENDING before state machine version 3; SCHEDULES_FULL when there are too many;
-    CLUSTER_FULL when it exceeds the memory quota.
+    Refused: UPGRADE_PENDING before state machine version 3; SCHEDULES_FULL when there are too many
+    schedules; CLUSTER_FULL when the schedule would exceed the memory quota.
     """
     if state.machine_version < SCHEDULES_FROM:
         return Refused(
@@ -65,10 +65,11 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         schedule.number = schedules.newest_number
         schedules.add(schedule)
     elif is_retimed:
-        schedule.queued_ms = None  # The postponed occurrence came from the old timing.
+        # Drop any postponed run, because it was due under the old timing.
+        schedule.queued_ms = None
         schedules.begin_anew(schedule, now_ms)
     else:
-        schedules.refresh(schedule)  # The jitter may have changed.
+        schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
     _happened(state, "schedule_changed", schedule)
     return ScheduleChanged(schedule.name, is_new=known is None)
 
@@ -111,7 +112,8 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
 def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     """Submit one task now.
 
-    Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL as for submissions.
+    Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL when the task would exceed the
+    memory quota.
     """
     schedule = state.schedules.by_key.get((command.namespace, command.name))
     if schedule is None:

@@ -1,6 +1,7 @@
-"""The commands that act on schedules. See `state_machine/commands.py` for their form.
+"""The commands that act on schedules.
 
-All of them were added in state machine version 3.
+They follow the conventions in `state_machine/commands.py`, and were added in state machine version
+3.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ class ScheduleChanged(NamedTuple):
     """The reply to a successful change of a schedule."""
 
     name: str
-    is_new: bool = False  # Whether there was no schedule of this name.
+    is_new: bool = False  # Whether the command created the schedule.
     is_duplicate: bool = False  # Whether the command changed nothing.
 
 
@@ -56,7 +57,10 @@ class PauseSchedule(Command[ScheduleChanged | Refused]):
 
 @dataclass(frozen=True, slots=True)
 class ResumeSchedule(Command[ScheduleChanged | Refused]):
-    """Resume a paused schedule. Its `catch_up` setting decides which missed occurrences run."""
+    """Resume a paused schedule.
+
+    The schedule's `catch_up` setting decides whether the runs that it missed are made up.
+    """
 
     op: ClassVar[str] = "resume_schedule"
     name: str
@@ -67,7 +71,7 @@ class ResumeSchedule(Command[ScheduleChanged | Refused]):
 class RunSchedule(Command[SubmittedTask | Refused]):
     """Submit a task now, even if the schedule is paused or an earlier task has not ended.
 
-    A repeat with the same task id changes nothing.
+    Repeating the command with the same task id changes nothing.
     """
 
     op: ClassVar[str] = "run_schedule"
@@ -77,17 +81,18 @@ class RunSchedule(Command[SubmittedTask | Refused]):
 
 
 class Plan(NamedTuple):
-    """The next occurrences of one schedule.
+    """The next occurrences (run times) of one schedule, as computed by the leader.
 
-    *number* and *after_ms* are those of the schedule when the leader computed the occurrences. If
-    they have changed since, the plan is ignored.
+    *number* and *after_ms* are copies of the schedule's fields, taken when the leader computed the
+    occurrences. If either field has changed since then, the plan is outdated and is ignored.
     """
 
     namespace: str
     name: str
     number: int
     after_ms: int
-    moments: tuple[int, ...]  # In order, including those that were already known.
+    # The occurrences in ascending order, including those that the schedule already has.
+    moments: tuple[int, ...]
     is_last_known: bool  # Whether the schedule ends with the last of these occurrences.
     missed: int = 0  # How many earlier occurrences are left out, because they are too late to run.
     missed_until_ms: int = 0  # The newest occurrence that is left out.
@@ -95,7 +100,7 @@ class Plan(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PlanSchedules(Command[Noted]):
-    """Set the occurrences that are due next, as the leader has computed them."""
+    """Store the next run times that the leader has computed for some schedules."""
 
     op: ClassVar[str] = "plan_schedules"
     plans: tuple[Plan, ...]

@@ -1,7 +1,7 @@
-"""Submits one task for each occurrence (`moment`) of a schedule, unless it is skipped or missed.
+"""Submits a task each time a schedule is due, unless that occurrence is skipped or missed.
 
-A task's id is derived from the schedule's name and the occurrence, so if an occurrence is processed
-twice, there is still only one task.
+The code calls an occurrence a `moment`. A task's id is derived from the schedule's name and the
+occurrence, so if an occurrence is processed twice, there is still only one task.
 """
 
 from __future__ import annotations
@@ -32,11 +32,12 @@ from quorate.cluster.state_machine.schedules.records import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_and_retry, submissions
 
-# An occurrence that is at most this late counts as on time, so that none is missed during an
-# election.
+# An occurrence still counts as on time if it is handled up to this much too late. Otherwise a
+# leader election could make a schedule miss an occurrence.
 ON_TIME_MS = 10_000
 FULL_PAUSE_MS = 5_000  # The time until the next try when the memory quota or the queue is full.
-# At most this many missed occurrences run late, after an outage or a pause.
+# For each `catch_up` setting, the maximum number of missed occurrences that are made up after an
+# outage or a pause.
 CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
     {CatchUp.NONE: 0, CatchUp.LATEST: 1, CatchUp.ALL: 100}
 )
@@ -67,7 +68,7 @@ def _set_moments(state: State, schedule: Schedule, new: Plan) -> None:
 
 
 def take_due(state: State) -> bool:
-    """Take one step for the schedule that is due first; return False if none is due."""
+    """Process the earliest due schedule once. Return False if no schedule is due."""
     schedule = state.schedules.timers.first
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     if schedule is None or due_ms(by_timer(schedule)) > now_ms:
@@ -89,11 +90,12 @@ def next_ms(state: State) -> int | None:
 
 
 def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
-    """Skip the occurrences that are too late to run. If there are none, handle the next one."""
+    """Drop the occurrences that are too late to run, or else handle the next occurrence."""
     moments = schedule.moments
     late = bisect_left(moments, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
     if late == len(moments) and not schedule.is_last_known:
-        # Only the leader can tell whether newer occurrences are late too.
+        # All known occurrences are overdue. Wait for the leader to compute the following ones,
+        # because they may be overdue too.
         schedule.is_behind = True
         return
     missed = late - _late_runs(schedule, late, now_ms)
@@ -105,7 +107,10 @@ def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
 
 
 def _late_runs(schedule: Schedule, late: int, now_ms: int) -> int:
-    """How many of the *late* overdue occurrences should still run, according to `catch_up`."""
+    """How many overdue occurrences should still run, according to `catch_up`.
+
+    *late* is the number of overdue occurrences.
+    """
     catch_up = schedule.definition.catch_up
     if catch_up is CatchUp.LATEST and bisect_right(schedule.moments, now_ms) > late:
         return 0  # The most recent due occurrence is on time, so the overdue ones are dropped.
@@ -140,7 +145,10 @@ def _cancel_open(state: State, schedule: Schedule) -> None:
 
 
 def _submit(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool:
-    """Submit an occurrence's task unless it exists. Return False if the queue or memory is full."""
+    """Submit the task for an occurrence, unless that task already exists.
+
+    Returns False if the queue or the memory quota is full.
+    """
     reply = submit(state, schedule, moment_ms, task_id_of(schedule.key, moment_ms))
     if isinstance(reply, Refused) and reply.refusal in (Refusal.CLUSTER_FULL, Refusal.QUEUE_FULL):
         schedule.held_until_ms = now_ms + FULL_PAUSE_MS

@@ -28,7 +28,7 @@ def _open_tasks(state: State) -> Iterator[str]:
                 expected.setdefault((namespace, task.kind.schedule), []).append(task.id)
     there = {key: sorted(tasks) for key, tasks in state.schedules.open_tasks.items()}
     if there != {key: sorted(tasks) for key, tasks in expected.items()}:
-        yield f"the open tasks of schedules are {there}, expected {expected}"
+        yield f"schedules.open_tasks is {there}, expected {expected}"
 
 
 def _collections(state: State) -> Iterator[str]:
@@ -44,7 +44,7 @@ def _collections(state: State) -> Iterator[str]:
     if list(schedules.timers) != sorted(timed, key=by_timer):
         yield "the timers do not match the schedules"
     if schedules.unplanned != {each.number: each for each in schedules if each.needs_moments}:
-        yield "schedules.unplanned does not match the schedules that need moments"
+        yield "schedules.unplanned does not match the schedules that need more run times"
     paused = sum(each.is_paused for each in schedules)
     if schedules.paused != paused:
         yield f"{schedules.paused} schedules counted as paused, {paused} found"
@@ -53,14 +53,14 @@ def _collections(state: State) -> Iterator[str]:
         len(dict.fromkeys(numbers)) != len(numbers)
         or max(numbers, default=0) > schedules.newest_number
     ):
-        yield f"numbers of schedules are repeated, or were never given out: {numbers}"
+        yield f"schedule numbers are not unique, or exceed newest_number: {numbers}"
 
 
 def _moments(state: State, schedule: Schedule) -> Iterator[str]:
     """A schedule's occurrences are sorted, and each of its unfinished tasks has a `run_at_ms`."""
     moments = (schedule.after_ms, *schedule.moments)
     if any(later <= earlier for earlier, later in pairwise(moments)):
-        yield f"schedule {schedule.name} has its moments in the wrong order: {moments}"
+        yield f"schedule {schedule.name} has its run times in the wrong order: {moments}"
     for task_id in state.schedules.open_tasks.get(schedule.key, ()):
         task = state.spaces[schedule.namespace].tasks[task_id]
         if task.run_at_ms is None:

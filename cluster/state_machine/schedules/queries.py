@@ -1,4 +1,7 @@
-"""Queries about schedules, and their answers. See `state_machine/queries.py` for their form."""
+"""Queries about schedules, and their answers.
+
+They follow the conventions in `state_machine/queries.py`.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ class ScheduleView(NamedTuple):
 
 
 class SchedulePage(NamedTuple):
-    """Schedules by name, and the cursor of the next page."""
+    """A page of schedules, sorted by name, and the cursor of the next page."""
 
     schedules: tuple[ScheduleView, ...]
     next: str | None
@@ -55,7 +58,7 @@ class SchedulePage(NamedTuple):
 class ScheduleCounts(NamedTuple):
     """The number of schedules, and how many occurrences were submitted, missed and skipped.
 
-    The occurrence counts include deleted schedules.
+    The occurrences of schedules that have since been deleted are still counted.
     """
 
     active: int
@@ -116,7 +119,7 @@ class ListUnplanned(Query[tuple[Unplanned, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class ListZoned(Query[ZonedPage]):
-    """The schedules that use a time zone other than UTC and have computed occurrences."""
+    """The non-UTC cron schedules whose next occurrences have already been computed."""
 
     limit: int  # How many schedules are examined.
     cursor: ScheduleKey = ("", "")  # The `next` cursor of the previous page.

@@ -1,8 +1,9 @@
-"""The records of schedules, and the collections derived from them. Makes no decisions.
+"""The records of schedules, and the collections derived from them.
 
 An occurrence (`moment` in the code) is a calendar time, in milliseconds, at which a schedule is
-due. The state machine does not compute occurrences, because time zone data differ between hosts.
-The leader puts the next occurrences into the log (`cluster/replication/schedule_planner.py`).
+due. This module only stores the data, and `due_moments.py` decides when to submit tasks. The state
+machine does not compute occurrences, because time zone data differ between hosts. The leader puts
+the next occurrences into the log (`cluster/replication/schedule_planner.py`).
 """
 
 from __future__ import annotations
@@ -20,7 +21,9 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 
 # The leader computes more occurrences when a schedule has fewer than this many left.
 MOMENTS_MIN = 5
-SET_BACK_MS = 60_000  # If the calendar is set back by more than this, occurrences may be repeated.
+# If calendar time is set back by more than this, a schedule may repeat occurrences that it has
+# already handled.
+SET_BACK_MS = 60_000
 
 ScheduleKey = tuple[str, str]  # Namespace and name.
 
@@ -30,7 +33,7 @@ class Overlap(StrEnum):
 
     SKIP = "skip"  # No task is submitted for this occurrence.
     ALLOW = "allow"
-    # Submit the new task once the earlier one has ended. At most one occurrence is queued.
+    # Submit the new task once the earlier one has ended. At most one occurrence waits in this way.
     QUEUE = "queue"
     REPLACE = "replace"  # The earlier task is cancelled.
 
@@ -59,7 +62,7 @@ class Definition(NamedTuple):
 
     timing: Timing
     payload: bytes
-    kind: Kind  # Its field `schedule` is the schedule's name.
+    kind: Kind  # `kind.schedule` is the name of this schedule.
     extras: Extras | None = None
     overlap: Overlap = Overlap.SKIP
     catch_up: CatchUp = CatchUp.LATEST
@@ -67,7 +70,7 @@ class Definition(NamedTuple):
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Definition:
-        """Build a definition from the unpacked values of `plain`."""
+        """Build a definition from deserialized *values*. This is the inverse of `plain`."""
         timing, payload, kind, extras, overlap, catch_up, jitter_ms = values
         return cls(
             Timing(*timing),
@@ -110,7 +113,8 @@ class Schedule:
     submitted: int = 0  # How many tasks the schedule has submitted.
     missed: int = 0  # Occurrences that passed during an outage or a pause.
     skipped: int = 0  # Occurrences that were skipped because an earlier task had not ended.
-    timer: int | None = None  # When it is due next: a `due_key` in calendar time.
+    # The calendar time at which the schedule is next due, encoded by `due_key`.
+    timer: int | None = None
 
     @property
     def key(self) -> ScheduleKey:
@@ -168,7 +172,10 @@ class Schedules:
         return iter(self._listing)
 
     def after(self, key: ScheduleKey) -> Iterator[Schedule]:
-        """The schedules whose keys come after *key*, in order. They must not change meanwhile."""
+        """The schedules whose keys come after *key*, in order.
+
+        Do not add or remove schedules during the iteration.
+        """
         return self._listing.after(key)
 
     def add(self, schedule: Schedule) -> None:
@@ -221,15 +228,15 @@ class Schedules:
     def calendar_set_back(self, now_ms: int) -> None:
         """Restart the schedules that would otherwise stall because the clocks were set back.
 
-        A repeated occurrence gives the same task id, so a second task is submitted only if the
-        first one was removed meanwhile.
+        A restarted schedule may repeat an occurrence. The repeated occurrence has the same task id,
+        so it adds a task only if the original task has already been removed.
         """
         for schedule in self.by_key.values():
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 
     def timer_of(self, schedule: Schedule) -> int | None:
-        """The timer that *schedule* should have."""
+        """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:
             return None
         if schedule.queued_ms is not None and schedule.key not in self.open_tasks:
@@ -261,7 +268,7 @@ class Schedules:
             self.refresh(schedule)
 
     def _untie(self, schedule: Schedule) -> None:
-        """Remove *schedule* from the collections that depend on its number."""
+        """Remove *schedule* from `timers` and `unplanned`, whose keys contain its `number`."""
         self.unplanned.pop(schedule.number, None)
         if schedule.timer is not None:
             self.timers.remove(schedule)
@@ -277,8 +284,8 @@ def _key_of(task: Task) -> ScheduleKey:
 def _start_ms(schedule: Schedule) -> int:
     """When to submit the task for the next occurrence, including the random jitter delay.
 
-    The result is never later than the following occurrence. The delay comes from a hash of the
-    occurrence, so it is the same on every node.
+    The delay is capped, so that it never reaches past the following occurrence. The delay comes
+    from a hash of the occurrence, so it is the same on every node.
     """
     first = schedule.moments[0]
     jitter_ms = schedule.definition.jitter_ms

@@ -35,7 +35,7 @@ def check(state: State) -> Iterator[str]:
 
 
 def _pending(state: State) -> Iterator[str]:
-    """Each pending task waits in one sub-queue, or for its key."""
+    """Each pending task is in exactly one sub-queue, unless another task has locked its key."""
     waiting = Counter[int]()
     for partition in state.ready.partitions.values():
         for head in (*partition.places(), *partition.suspects.values()):
@@ -48,15 +48,15 @@ def _pending(state: State) -> Iterator[str]:
         place = place_of(task.turn, task.kind.priority)
         if not 0 < place <= state.newest_place or place % PLACE_STEP:
             yield (
-                f"task {task.id} has place {place}, "
+                f"task {task.id} has arrival number {place}, "
                 f"expected a multiple of {PLACE_STEP} up to {state.newest_place}"
             )
     if len(Counter(task.turn for task in pending)) != len(pending):
-        yield "two pending tasks have the same turn"
+        yield "two pending tasks have the same sort key"
 
 
 def _partitions(state: State) -> Iterator[str]:
-    """Each sub-queue is in its queue partition, at the position of its next task."""
+    """Each queue partition lists its sub-queues, sorted by the sort key of their next task."""
     for key, partition in state.ready.partitions.items():
         if key != partition.key or partition not in state.ready.by_queue.get(key[:2], ()):
             yield f"queue partition {key} is missing from the index by queue"
@@ -66,7 +66,7 @@ def _partitions(state: State) -> Iterator[str]:
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
         ready = [each for each in partition.every() if each.turn is not None]
         if sorted(ready, key=by_order) != list(partition.heads):
-            yield f"queue partition {partition.key}: its heads do not match its sub-queues"
+            yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
         yield from _sub_queues(partition)
         for (type_, _, _), suspects in partition.suspects.items():
             yield from _tasks(partition, suspects, type_, is_apart=True)
@@ -92,13 +92,13 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
     if sorted([lane for lane in lanes if lane.turn is not None], key=by_order) != list(
         sub_queue.heads
     ):
-        yield f"{name}: its heads do not match its lanes"
+        yield f"{name}: its heads list does not match its lanes"
     first = sub_queue.heads.first
     position: tuple[int | None, int | None] = (None, None)
     if first is not None and not sub_queue.closed_gates:
         position = first.turn, first.order
     if (sub_queue.turn, sub_queue.turn and sub_queue.order) != position:
-        yield f"{name}: its turn differs from that of its first lane"
+        yield f"{name}: its sort key differs from that of its first lane"
     for tenant, lane in sub_queue.lanes.items():
         yield from _tasks(partition, lane, type_)
         if lane.tenant != tenant:
@@ -108,14 +108,14 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
 def _tasks(
     partition: QueuePartition, place: Head, type_: str, *, is_apart: bool = False
 ) -> Iterator[str]:
-    """The tasks of a sub-queue or lane are sorted, and each of them belongs in it."""
+    """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
     tasks = list(place.tasks)
     turns = [task.turn for task in tasks]
     if turns != sorted(turns):
-        yield f"{name} is not sorted by turn"
+        yield f"{name} is not sorted by Task.turn"
     if not tasks or place.turn != (None if is_apart or place.closed_gates else turns[0]):
-        yield f"{name}: its turn differs from its first task's"
+        yield f"{name}: its sort key differs from its first task's"
     elif place.turn is not None and place.order != place.order_of(place.turn):
         yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
@@ -130,15 +130,15 @@ def _tasks(
 
 
 def _groups(state: State) -> Iterator[str]:
-    """Each active worker is in the matching worker group, sorted by load if it has free slots."""
+    """Each active worker is in the right group. The members with free slots are sorted by load."""
     members = Counter[Profile]()
     seated: defaultdict[Profile, list[Worker]] = defaultdict(list)
     for worker in _all_workers(state):
         group = state.groups.of_worker.get(worker.number)
         if (group is not None) != (worker.status is WorkerStatus.ACTIVE):
             yield (
-                f"worker {worker.id} is {worker.status}: "
-                "exactly the active workers must be in a worker group"
+                f"worker {worker.id} is {worker.status}, "
+                "but a worker must be in a worker group if and only if it is active"
             )
         if group is None:
             continue
@@ -147,7 +147,7 @@ def _groups(state: State) -> Iterator[str]:
         is_served = worker.free_slots > 0 and not worker.is_silent and not worker.is_reserved
         seat = (load, worker.newest_token, worker.number) if is_served else None
         if worker.seat != seat:
-            yield f"worker {worker.id} has seat {worker.seat}, expected {seat}"
+            yield f"worker {worker.id} has sort key {worker.seat}, expected {seat}"
         if seat is not None:
             seated[group.profile].append(worker)
     for profile, group in state.groups.by_profile.items():
@@ -172,7 +172,7 @@ def _groups(state: State) -> Iterator[str]:
 
 
 def _nodes(state: State) -> Iterator[str]:
-    """A node has all worker groups that are connected to it, and exists while there are any."""
+    """Each `Node` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
         groups_of[profile[4]][profile] = group
@@ -184,7 +184,7 @@ def _nodes(state: State) -> Iterator[str]:
 
 
 def _matched(state: State) -> Iterator[str]:
-    """No task waits if a worker with a free slot can run it and no limit blocks it.
+    """A pending task waits only if a limit blocks it or no suitable worker has a free slot.
 
     This does not apply to paused queues, or after a scheduler pass that stopped early.
     """

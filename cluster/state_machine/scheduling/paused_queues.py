@@ -6,7 +6,9 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.queue_commands import PauseChanged, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.state import State
 
-PAUSED_MAX = 10_000  # The limit for each namespace: a paused queue takes memory even without tasks.
+# The maximum number of paused queues per namespace. A limit is needed because a paused queue takes
+# memory even if it has no tasks.
+PAUSED_MAX = 10_000
 
 
 def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:

@@ -1,7 +1,7 @@
 """The queues of a namespace, with their settings, task counts and pending tasks.
 
-A queue exists while it has tasks or settings, or is paused. This module makes no decisions about
-tasks: `transitions.py` updates the counts when tasks change.
+A queue exists while it has tasks or settings, or is paused. This module only stores the data.
+`transitions.py` updates the counts when tasks change.
 """
 
 from __future__ import annotations
@@ -44,13 +44,15 @@ class Queue:
     def __init__(self, name: str, turns: QueueTurns) -> None:
         self.name = name
         self.settings = NO_SETTINGS
-        self.gate: Gate | None = None  # Limits how many tasks start and run; None: no limit.
+        # Enforces the queue's concurrency and rate limits. None if the queue has neither.
+        self.gate: Gate | None = None
         # The gates that enforce the queue's per-tenant limits, by tenant.
         self.tenant_gates: dict[str | None, Gate] | None = None
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
-        self.turns = turns  # Shared by all queues of the namespace.
+        # The state of fair scheduling between queues. All queues of a namespace share it.
+        self.turns = turns
         self.served = turns.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = dict.fromkeys(TaskStatus, 0)
@@ -75,14 +77,17 @@ class Queue:
         self.by_status[status] -= 1
 
     def level(self, priority: int) -> Ordered[Task]:
-        """The pending tasks of a priority. While a task is pending, its `turn` must not change."""
+        """The pending tasks that have this priority.
+
+        They are sorted by `Task.turn`, so that field must not change while a task is pending.
+        """
         level = self.pending.get(priority)
         if level is None:
             level = self.pending[priority] = Ordered(by_turn)
         return level
 
     def oldest_place(self) -> int | None:
-        """The arrival position (see `place_of`) of the task that has been pending the longest."""
+        """The arrival number (see `place_of`) of the task that has been pending the longest."""
         oldest = None
         for priority, level in self.pending.items():
             task = level.first
@@ -121,7 +126,10 @@ class Queues:
         self.paused += 1 if is_paused else -1
 
     def set_settings(self, queue: Queue, settings: QueueSettings) -> None:
-        """Replace the settings of a queue. This does not change its gates."""
+        """Replace the settings of a queue.
+
+        This does not apply new concurrency or rate limits. `limit_queue` does that.
+        """
         self.with_settings += (settings != NO_SETTINGS) - (queue.settings != NO_SETTINGS)
         self.turns.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
         queue.settings = NO_SETTINGS if settings == NO_SETTINGS else settings

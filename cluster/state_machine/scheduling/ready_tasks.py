@@ -1,8 +1,8 @@
 """All pending tasks, in sub-queues from which the scheduler leases them.
 
 This module does not assign tasks: `scheduler.py` does. Suspects (tasks whose worker was lost) wait
-in separate sub-queues, which `suspects.py` serves. Tasks whose key belongs to another task are not
-here yet: see `flow_control/keys.py`.
+in separate sub-queues, which `suspects.py` serves. A task with an ordering key is added only when
+it has acquired the lock on that key (see `flow_control/keys.py`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def partition_key(task: Task) -> PartitionKey:
 
 
 class Ready:
-    """Holds each pending task in exactly one sub-queue, except tasks that wait for their key."""
+    """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
     __slots__ = ("by_queue", "flow", "partitions", "suspects")
 
@@ -37,7 +37,7 @@ class Ready:
         self.flow = flow
         self.partitions: dict[PartitionKey, QueuePartition] = {}
         self.by_queue: dict[QueueKey, list[QueuePartition]] = {}
-        # The sub-queues of suspects, of all queue partitions.
+        # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
 
     def partition_of(self, task: Task) -> QueuePartition | None:
@@ -72,7 +72,10 @@ class Ready:
             del self.by_queue[partition.key[:2]]
 
     def place_for(self, kind: SharedKind, partition: QueuePartition) -> Head:
-        """The sub-queue or lane for tasks of *kind*. If it is new, the caller must add a task."""
+        """Return the `SubQueue` or `Lane` for tasks of *kind*, creating it if necessary.
+
+        These lists must never stay empty, so the caller must add a task to a new one.
+        """
         if kind.is_limited:
             return self._lane(partition, kind)
         return partition.sub_queues.get(kind.type) or self._sub_queue(partition, kind)
@@ -98,7 +101,7 @@ class Ready:
         return sub_queue
 
     def _lane(self, partition: QueuePartition, kind: SharedKind) -> Lane:
-        """The lane for tasks with limits or a tenant, created if there is none."""
+        """Return the `Lane` for tasks that have limits or a tenant, creating it if necessary."""
         home = kind.home
         by_limits = partition.limited.get(kind.type)
         if by_limits is None:
@@ -118,7 +121,7 @@ class Ready:
         return lane
 
     def _join(self, head: Head, kind: SharedKind) -> None:
-        """Register a new sub-queue or lane for fair scheduling and for its tenant's limits."""
+        """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
         if head.home.tenants is not None:
             head.share = head.home.tenants.join(head.tenant, head)
         if kind.has_gates:
@@ -134,7 +137,7 @@ class Ready:
                 head.refresh()
 
     def _close(self, kind: SharedKind, head: Head) -> None:
-        """Remove a sub-queue or lane that has become empty."""
+        """Remove a `SubQueue` or `Lane` that has become empty."""
         kind.head = None
         partition = self.partitions[kind.partition_key]
         home = kind.home

@@ -1,8 +1,9 @@
 """Assigns pending tasks to workers with free slots.
 
-The scheduler runs after every command. Afterwards, no task is left waiting that a worker with a
-free slot could run. `match` therefore checks only what the command made available
-(`WorkerGroups.fresh`), and never tasks that no connected worker serves.
+The scheduler runs after every command. Each pass leases all the tasks that workers with free slots
+can run. The next pass (`match`) therefore needs to check only the tasks and slots that have become
+available since then (`WorkerGroups.fresh`). It never examines tasks that no connected worker can
+run.
 
 Short tasks are also *prefetched* (`lease_ahead`). They wait in a busy worker, so that a slot does
 not stay empty while the cluster commits the result of its last task.
@@ -31,16 +32,16 @@ def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
     The task with the lowest sort key (`turn`) goes first, to the least loaded worker that serves
-    it. An expired task is ended instead, which costs one unit of the log entry's work budget
-    (`units_left`). The pass stops early when that budget runs out or after `LEASES_MAX` leases. The
-    remaining work then stays in `fresh` for the next pass.
+    it. If that task has expired, it is marked as expired instead of being leased. This costs one
+    unit of the log entry's work budget (`units_left`). The pass stops early when that budget runs
+    out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
     """
     fresh = state.groups.fresh
     token_max = state.newest_token + LEASES_MAX
     while fresh:
         sources = _sources(fresh)
-        # The loop can add new items to `fresh`: when a task expires, the next task with its key
-        # becomes available.
+        # This iteration can add new items to `fresh`. For example, when a task expires, the next
+        # task with the same ordering key becomes available.
         fresh.clear()
         if len(sources) == 1:
             (source,) = sources
@@ -94,7 +95,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
     if worker is None or state.newest_token == token_max:
         return False
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue whose turn is set must have a task"
+    assert task is not None, "a sub-queue that is ready to be served must have a task"
     run = task.run
     if run is not None and run.unstarted_by:
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
@@ -109,7 +110,10 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
 
 
 def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | None:
-    """The least loaded worker that can take the next task. Worker numbers in *but* are skipped."""
+    """The least loaded worker that can take the next task.
+
+    Workers whose number is in *but* are skipped.
+    """
     best: Worker | None = None
     for group in sub_queue.partition.groups:
         worker = group.available.first
@@ -123,7 +127,7 @@ def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | Non
 
 
 def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
-    """The least loaded worker of a group. Worker numbers in *but* are skipped."""
+    """The least loaded worker of a group. Workers whose number is in *but* are skipped."""
     for worker in group.available:
         if worker.number not in but:
             return worker
@@ -133,8 +137,10 @@ def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:
 def lease_ahead(state: State) -> None:
     """Prefetch tasks, round robin, for the workers that reported an outcome in this log entry.
 
-    Only an outcome shows that a worker makes progress, so a stuck or dead worker gets nothing.
-    This is the last step of an entry, so the free slots of all workers are filled first.
+    An outcome (a result or a failure) shows that the worker is making progress. Requiring one keeps
+    tasks away from stuck or dead workers.
+
+    Prefetching is the last step of a log entry, so the free slots of all workers are filled first.
     """
     groups = state.groups
     served = [(worker, dict(worker.ahead)) for worker in groups.reporting.values()]
@@ -149,7 +155,7 @@ def lease_ahead(state: State) -> None:
 def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     """Try to prefetch the next task for *worker*, and return whether that succeeded.
 
-    If the next task must wait for a free slot, no later task is leased in its place.
+    If the next task cannot be prefetched, the tasks behind it are not prefetched either.
     """
     group = state.groups.of_worker.get(worker.number)
     if group is None or group.node.is_suspended or worker.is_reserved or worker.is_silent:
@@ -161,7 +167,7 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
     if len(worker.leases) >= min(slots + wanted.get(sub_queue.type, 0), SLOTS_MAX):
         return False
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue whose turn is set must have a task"
+    assert task is not None, "a sub-queue that is ready to be served must have a task"
     if not _may_wait_in_worker(state, task):
         return False
     leases.grant(state, task, worker)
@@ -170,13 +176,14 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
 
 def _may_wait_in_worker(state: State, task: Task) -> bool:
     kind = task.kind
-    # Keys, limits and timeouts take effect when a task is leased. Such a task must therefore start
-    # at once, and cannot wait in the worker.
+    # Ordering keys, limits and timeouts take effect when a task is leased. A task that has any of
+    # them must therefore start at once, and cannot be prefetched.
     if task.has_key or kind.has_gates or kind.policy.timeout_ms is not None:
         return False
     run = task.run
-    # A task whose last worker was lost may have caused the crash. It must wait for a free slot,
-    # because a task that is prefetched would not become a suspect after another crash.
+    # A task whose last worker was lost may have caused the crash. Do not prefetch it. Prefetched
+    # tasks are never suspected of crashing a worker, so a second crash would not be attributed to
+    # it.
     if run is not None and (run.late_token is not None or run.unstarted_by):
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:

@@ -1,13 +1,13 @@
 """Sub-queues: sorted groups of pending tasks that the same workers can run.
 
 A *sub-queue* contains the pending tasks of one namespace, queue, type and set of required tags, so
-a worker serves either all of them or none. Tasks that have limits or a tenant are in sub-queues of
-their own, one for each type and set of limits. Such a `LimitedSubQueue` has a *lane* for each
-tenant.
+a worker can run either all of these tasks or none. Tasks that have limits or a tenant are in
+sub-queues of their own, one for each type and set of limits. Such a `LimitedSubQueue` keeps a
+separate list of tasks, called a *lane*, for each tenant.
 
-A *queue partition* contains the sub-queues that differ only in their type and limits, ordered by
-their next tasks. A worker that serves every type finds its next task in one step, however many
-types there are.
+A *queue partition* contains the sub-queues that differ only in their type and limits. It sorts them
+by the sort key of their first task. So a worker that accepts all types finds its next task in one
+step, however many types there are.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class Head(Waiter):
         self.tasks: Ordered[Task] = Ordered(by_turn)
         # The sort key (`Task.turn`) of the next task; None if no task may be leased.
         self.turn: int | None = None
-        # The sort key. It equals `turn` unless the queue alternates between tenants.
+        # The key by which this list is sorted among the other lists. It equals `turn`, plus the
+        # tenant's rank if the queue is shared fairly between tenants.
         self.order = 0
 
     def next_turn(self) -> int | None:
@@ -63,7 +64,7 @@ class Head(Waiter):
 
 
 class SubQueue(Head):
-    """Pending tasks that the same workers serve. A sub-queue without tasks is removed."""
+    """Pending tasks that the same workers can run. A sub-queue without tasks is removed."""
 
     __slots__ = ("partition", "type")
 
@@ -78,7 +79,7 @@ class SubQueue(Head):
     def best(self) -> SubQueue | None:
         """Return this sub-queue, or None if it has no task that may be leased.
 
-        The scheduler calls `best` on sub-queues and on worker groups.
+        `WorkerGroup` has a method of the same name, so the scheduler can treat both classes alike.
         """
         return None if self.turn is None or not self.partition.is_open else self
 
@@ -87,7 +88,10 @@ class SubQueue(Head):
         return self.tasks.first
 
     def refresh(self) -> None:
-        """Update the position in the queue partition after the next task or a gate changed."""
+        """Re-sort this sub-queue within its queue partition.
+
+        Call this when its first task changes, or when one of its gates opens or closes.
+        """
         turn = self.next_turn()
         heads = self.partition.heads
         if turn is not None and self.turn is not None and self.partition.count == 1:
@@ -103,7 +107,7 @@ class SubQueue(Head):
 
 
 class Lane(Head):
-    """The tasks of one tenant in a `LimitedSubQueue`. A lane without tasks is removed."""
+    """The tasks of one tenant in a `LimitedSubQueue`. It is removed when it becomes empty."""
 
     __slots__ = ("sub_queue",)
 
@@ -115,7 +119,10 @@ class Lane(Head):
         return self.sub_queue
 
     def refresh(self) -> None:
-        """Update the position in the sub-queue after the next task or a gate changed."""
+        """Re-sort this lane within its sub-queue.
+
+        Call this when its first task changes, or when one of its gates opens or closes.
+        """
         turn = self.next_turn()
         heads = self.sub_queue.heads
         if self.turn is not None:
@@ -128,7 +135,10 @@ class Lane(Head):
 
 
 class LimitedSubQueue(SubQueue):
-    """A sub-queue whose tasks all use the same limits. It has one lane for each tenant."""
+    """A sub-queue whose tasks all use the same limits.
+
+    It has one task list (`Lane`) for each tenant.
+    """
 
     __slots__ = ("heads", "lanes", "limits")
 
@@ -136,7 +146,8 @@ class LimitedSubQueue(SubQueue):
         super().__init__(partition, type_, home)
         self.limits = limits
         self.lanes: dict[str | None, Lane] = {}  # By tenant.
-        self.heads: Ordered[Lane] = Ordered(by_order)  # The lanes with tasks that may be leased.
+        # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
+        self.heads: Ordered[Lane] = Ordered(by_order)
 
     def next_task(self) -> Task | None:
         lane = self.heads.first
@@ -154,7 +165,7 @@ class LimitedSubQueue(SubQueue):
 class QueuePartition(Waiter):
     """The sub-queues of one queue whose tasks require the same tags.
 
-    A queue partition without sub-queues and worker groups is removed.
+    A queue partition is removed when it has neither sub-queues nor worker groups.
     """
 
     __slots__ = (
@@ -174,7 +185,8 @@ class QueuePartition(Waiter):
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
-        # Sub-queues of suspects, by type, tenant and limits; they are not in `heads`.
+        # The sub-queues of suspects (tasks whose worker was lost), by type, tenant and limits.
+        # These sub-queues are not in `heads`.
         self.suspects: dict[tuple[str, str | None, Limits], SubQueue] = {}
         self.count = 0  # The number of sub-queues, not counting sub-queues of suspects.
         self.heads: Ordered[SubQueue] = Ordered(by_order)
@@ -193,12 +205,12 @@ class QueuePartition(Waiter):
         return not (self.count or self.groups or self.suspects)
 
     def every(self) -> list[SubQueue]:
-        """All sub-queues except those of suspects."""
+        """All sub-queues, except those in `suspects`."""
         limited = [each for by_limits in self.limited.values() for each in by_limits.values()]
         return [*self.sub_queues.values(), *limited]
 
     def places(self) -> list[Head]:
-        """All sub-queues and lanes that directly hold tasks, except sub-queues of suspects."""
+        """All lists that directly hold tasks: plain sub-queues and lanes, but not `suspects`."""
         places: list[Head] = [*self.sub_queues.values()]
         for by_limits in self.limited.values():
             for sub_queue in by_limits.values():
@@ -206,9 +218,9 @@ class QueuePartition(Waiter):
         return places
 
     def best(self, types: tuple[str, ...]) -> SubQueue | None:
-        """The sub-queue of these *types* that has the next task.
+        """The sub-queue that holds the next task to lease, among the tasks of these *types*.
 
-        If *types* is empty, all types count.
+        If *types* is empty, tasks of all types are considered.
         """
         if self.is_paused or self.closed_gates:
             return None
@@ -232,9 +244,10 @@ def _earlier(best: SubQueue | None, other: SubQueue | None) -> SubQueue | None:
 def next_of(found: list[SubQueue]) -> SubQueue:
     """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
 
-    Within a queue, the tenant whose turn it is comes first. Between queues without weights, the
-    task with the lowest sort key comes first (`turn_of`). Between queues with weights, the highest
-    priority comes first, and then the queue whose turn it is.
+    Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
+    without weights, the task with the lowest sort key comes first (`turn_of`). Between queues with
+    weights, the task with the highest priority comes first. If priorities are equal, the queue with
+    the lowest counter comes first.
     """
     by_home: dict[Queue, SubQueue] = {}
     for sub_queue in found:
@@ -249,5 +262,5 @@ def next_of(found: list[SubQueue]) -> SubQueue:
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
     home = sub_queue.home
     task = sub_queue.next_task()
-    assert task is not None, "a sub-queue whose turn is set must have a next task"
+    assert task is not None, "a sub-queue that is ready to be served must have a task"
     return -task.kind.priority, max(home.served, home.turns.clock), task.turn

@@ -1,10 +1,10 @@
 """The active workers, in groups of workers that serve the same tasks.
 
 A worker group contains the active workers of one namespace that are connected to the same node and
-have the same queues, types and tags. Its members with free slots are sorted by load (the share of
-used slots, in thousandths). Equally loaded workers take turns: the worker that has waited longest
-for a task goes first. Groups of suspended nodes get no tasks. This module does not assign tasks:
-`scheduler.py` does.
+have the same queues, types and tags. Its members with free slots are sorted by load (the fraction
+of slots in use, in thousandths). Among equally loaded workers, the one that has waited longest for
+a task goes first. A group gets no tasks while its node is suspended. This module does not assign
+tasks: `scheduler.py` does.
 """
 
 from __future__ import annotations
@@ -63,20 +63,20 @@ class WorkerGroup:
         self.partitions: list[QueuePartition] = []
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_seat)  # The members with free slots.
-        self.blocked_slots = 0  # The blocked slots of all members.
+        self.blocked_slots = 0  # The total number of blocked slots of all members.
 
     def serves(self, type_: str) -> bool:
         """Whether its members run tasks of this type."""
         return not self.types or type_ in self.types
 
     def best(self) -> SubQueue | None:
-        """The sub-queue with the first task for this group; None if no member has free slots."""
+        """The sub-queue that holds this group's next task; None if no member has a free slot."""
         if self.available.first is None:
             return None
         return self.next_sub_queue()
 
     def next_sub_queue(self) -> SubQueue | None:
-        """The sub-queue with the first task for this group, if any task may be leased."""
+        """The sub-queue that holds this group's next task; None if no task may be leased."""
         partitions = self.partitions
         if len(partitions) == 1:
             return partitions[0].best(self.types)
@@ -96,7 +96,9 @@ class WorkerGroups:
         self.by_queue: dict[QueueKey, list[WorkerGroup]] = {}
         self.nodes: dict[str, Node] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
-        self.reserved: dict[int, Worker] = {}  # Workers reserved for suspects, by worker number.
+        # The workers that are reserved to run a suspect (a task whose worker was lost), by worker
+        # number.
+        self.reserved: dict[int, Worker] = {}
         # The sub-queues that gained tasks and the worker groups that gained free slots since the
         # last scheduler pass.
         self.fresh: dict[SubQueue | WorkerGroup, None] = {}
@@ -104,7 +106,7 @@ class WorkerGroups:
         self.reporting: dict[int, Worker] = {}
 
     def enlist(self, worker: Worker, ready: Ready) -> None:
-        """Add an active worker. The worker has no free slots until its first offer."""
+        """Add an active worker. It has no free slots until it sends its first `Offer`."""
         profile = (
             worker.namespace,
             tuple(sorted(dict.fromkeys(worker.queues))),
@@ -145,7 +147,7 @@ class WorkerGroups:
     def look_again(self, groups: Iterable[WorkerGroup]) -> None:
         """Make the next scheduler pass check *groups*, even though they gained no free slots.
 
-        They are sorted, so that the order is the same on every node.
+        The groups are sorted first, so that every node checks them in the same order.
         """
         found = list(groups)
         if len(found) > 1:
@@ -200,13 +202,14 @@ class WorkerGroups:
         self.seat(worker, free_slots)
 
     def wait(self, kind: SharedKind, tasks: list[Task], ready: Ready) -> None:
-        """Add pending tasks of one kind. *tasks* must be sorted by `turn`.
+        """Add pending tasks that share one `Kind`. *tasks* must be sorted by `turn`.
 
         The next scheduler pass needs to include them only if a worker has free slots now. When a
         worker frees a slot later, the scheduler runs again anyway.
         """
         head = kind.head
-        # Empty sub-queues and lanes are removed, so an empty `head` cannot be reused.
+        # If the cached list `head` is empty, it has already been removed from its partition and
+        # cannot be reused.
         if head is None or head.tasks.first is None:
             partition = ready.partitions.get(kind.partition_key) or self._open(kind, ready)
             head = kind.head = ready.place_for(kind, partition)
@@ -221,7 +224,8 @@ class WorkerGroups:
             each for each in sub_queue.partition.groups if each.available.first is not None
         ]
         if available and sub_queue.home.has_turns:
-            self.look_again(available)  # Another tenant or queue may be next.
+            # With fair scheduling, a task of another tenant or queue may have to go first.
+            self.look_again(available)
         elif available:
             self.fresh[sub_queue] = None
 

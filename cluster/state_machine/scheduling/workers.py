@@ -1,14 +1,17 @@
 """Workers: their sessions, the default options of their task types, and suspended nodes.
 
-A session has a deadline; its leases have none. The deadline is in cluster time, which stops while
-there is no leader, so no lease is lost in an outage. Every message from a worker extends the
-session to `lease_ms` from now. A worker that sends nothing for that long is declared lost. The
-exception is a worker that got its newest task less than `lease_ms` ago. Its session is extended
-once more, but it gets no new tasks. So a worker keeps every task for at least `lease_ms`.
+Each worker has a session with a deadline. Leases have no deadlines of their own and expire with the
+session. The deadline is in cluster time, which stops while there is no leader, so no lease expires
+during an outage.
+
+Every message from a worker extends the session to `lease_ms` from now. A worker that sends nothing
+for that long is declared lost. However, if the worker got its newest task less than `lease_ms` ago,
+its session is extended once more, and it gets no new tasks during that time. So a worker keeps
+every task for at least `lease_ms`.
 
 Workers connected to a *suspended* node, which the leader cannot reach, get no new tasks. They keep
-their sessions, deadlines and leases, so a slow node loses no tasks. A worker whose heartbeat
-arrives through another node gets tasks there.
+their sessions, deadlines and leases, so their tasks are not taken away just because the node is
+slow. If such a worker sends a heartbeat through another node, it gets tasks through that node.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ WHOLE_LEASES_FROM: Final = 3
 BLOCKED_SLOTS_FROM: Final = 3
 # The first state machine version in which workers report their code version.
 CODE_VERSIONS_FROM: Final = 3
-# The first version that counts the failed attempts of each worker.
+# The first state machine version that counts the failed attempts of each worker.
 FAILURES_COUNTED_FROM: Final = 3
 AHEAD_FROM: Final = 3  # The first state machine version in which tasks are prefetched.
 LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
@@ -57,7 +60,7 @@ LOST_REMEMBERED_MAX: Final = 1_000
 
 
 def register(state: State, command: Register) -> Registered | Refused:
-    """Start a session. The worker gets no tasks until it first offers slots."""
+    """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
     worker = state.space(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
@@ -95,7 +98,7 @@ def register(state: State, command: Register) -> Registered | Refused:
 
 
 def offer(state: State, command: Offer) -> Offered | Refused:
-    """Apply the worker's newest offer, and lease tasks to the worker."""
+    """Record how many tasks the worker accepts, and lease tasks to it."""
     worker = _session(state, command.namespace, command.worker_id)
     if isinstance(worker, Refused):
         return worker
@@ -120,7 +123,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
 
 
 def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
-    """Extend the session and compare the worker's leases with those in the state."""
+    """Extend the session and compare the leases that the worker reports with those in the state."""
     worker = _session(state, command.namespace, command.worker_id)
     if isinstance(worker, Refused):
         return worker
@@ -142,7 +145,8 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
 def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple[str, ...]:
     """Revoke leases that never reached the worker, and return the tasks that it must cancel.
 
-    A lease younger than a heartbeat interval may still be on its way to the worker.
+    A lease that is younger than one heartbeat interval is not revoked, because it may still be on
+    its way to the worker.
     """
     tasks = state.spaces[worker.namespace].tasks
     given_before_ms = state.now.cluster_ms - state.heartbeat_ms
@@ -202,7 +206,7 @@ def begin_term(state: State, command: BeginTerm) -> Ticked:
 
 
 def is_owed_time(state: State, worker: Worker) -> bool:
-    """Whether a silent worker got its newest task less than `lease_ms` ago."""
+    """Whether an unresponsive worker got its newest task less than `lease_ms` ago."""
     task_id = next(reversed(worker.leases.values()), None)
     if task_id is None or state.machine_version < WHOLE_LEASES_FROM:
         return False
@@ -213,7 +217,7 @@ def is_owed_time(state: State, worker: Worker) -> bool:
 
 
 def wait_longer(state: State, worker: Worker) -> None:
-    """Extend a silent worker's session by `lease_ms`. It gets no new tasks until it responds.
+    """Extend an unresponsive worker's session by `lease_ms`. It gets no tasks until it responds.
 
     The extension counts from now rather than from the newest lease, so that `state.sessions` stays
     sorted by deadline.
@@ -238,7 +242,7 @@ def doubt(state: State, worker: Worker, run: Run) -> None:
 
 
 def lose(state: State, worker: Worker) -> None:
-    """End the session of a silent worker. Its leases are revoked afterwards, a few at a time."""
+    """End the session of an unresponsive worker. `timers.py` then revokes its leases one by one."""
     _retire(state, worker, WorkerStatus.LOST)
     if state.machine_version >= suspects.SUSPECTS_FROM:
         suspects.charge(state, worker)
@@ -289,7 +293,8 @@ def _lost(worker: Worker) -> Refused:
     )
 
 
-OPTIONS_KEPT_FROM: Final = 3  # The first state machine version in which options are stored.
+# The first state machine version that stores the default options of task types.
+OPTIONS_KEPT_FROM: Final = 3
 
 
 def set_type_options(state: State, command: SetTypeOptions) -> Noted:
@@ -307,7 +312,7 @@ def set_type_options(state: State, command: SetTypeOptions) -> Noted:
 
 
 def suspend(state: State, command: Suspend) -> Noted:
-    """Give no new tasks to the node's workers. A node without workers is ignored."""
+    """Give no new tasks to the node's workers. If the node has no workers, do nothing."""
     node = state.groups.nodes.get(command.node)
     if node is None or node.is_suspended:
         return Noted(is_news=False)

@@ -1,6 +1,6 @@
 """Flow control in snapshots: limits, the settings of queues, and fair scheduling counters.
 
-The units that running tasks use are not stored: they follow from the tasks.
+The current usage of each limit is not stored. The reader recomputes it from the running tasks.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def load_limit_rates(state: State, *rows: Row) -> None:
 
 
 def queues(state: State, space: Space) -> Iterator[Row]:
-    """The settings and counters of queues that have any."""
+    """Each queue's settings and fair scheduling counters, unless it has neither."""
     clock = space.queues.turns.clock
     for queue in space.queues:
         if clock or queue.settings != NO_SETTINGS:
@@ -84,7 +84,7 @@ def tenants(space: Space) -> Iterator[Row]:
 
 
 def load_tenants(state: State, namespace: str, *rows: Row) -> None:
-    """Load what `tenants` yielded. The tasks of the tenants come afterwards."""
+    """Load what `tenants` yielded. The tenants' tasks are loaded later."""
     for queue_name, clock, name, *counters in rows:
         queue = state.spaces[namespace].queues.open(queue_name)
         if queue.tenants is None:
@@ -115,7 +115,10 @@ def load_submissions(state: State, *rows: Row) -> None:
 
 
 def _rates(state: State, gates: dict[str | None, Gate]) -> Iterator[tuple[str | None, int]]:
-    """Yield `(tenant, free_from)` for each gate whose rate limit still counts earlier starts."""
+    """Yield `(tenant, free_from)` for each gate whose rate limiter is not idle.
+
+    A rate limiter is idle when earlier task starts no longer count against it.
+    """
     for tenant, gate in sorted(gates.items(), key=_by_tenant):
         if gate.idle_from_ms() > state.flow.now_ms:
             yield tenant, gate.free_from

@@ -1,12 +1,14 @@
 """The format of snapshots: the sections that `writer.py` writes and `reader.py` reads.
 
-A section is a numbered tuple of values that msgpack supports. Sections are small, so the writer and
-the reader need no second copy of the state and never block for long. Records are stored by column,
-one per field, in the order of their type's fields. New fields are appended with a default.
+A section is a tuple that begins with its sequence number and contains only values that msgpack
+supports. Sections are small, so the writer and the reader need no second copy of the state and
+never block for long. Records are stored in columns. There is one column per field, in the order in
+which the fields are declared. New fields are appended with a default.
 
-Derived data (sub-queues, worker groups, timers, the listing, counts by status) is not stored: the
-reader rebuilds it with the code that normally updates it. The order of tables and sessions is kept.
-A queue partition without tasks is not restored, which has no visible effect.
+Derived data (sub-queues, worker groups, timers, the listing, counts by status) is not stored. The
+reader rebuilds it with the code that normally updates it. Tables and worker sessions are restored
+in their original order. A queue partition without tasks is not restored, which has no visible
+effect.
 """
 
 from __future__ import annotations
@@ -22,9 +24,10 @@ from quorate.cluster.state_machine.tasks.operations import Operation
 
 SNAPSHOT_VERSION = 2  # The newest version that this program supports.
 
-Section = tuple[Any, ...]  # The section's number, its kind, and the content.
+Section = tuple[Any, ...]  # The section's sequence number, its type, and its content.
 
-# The state's fields in the header, after the version and the hash. Add new ones only at the end.
+# The fields of `State` that the header stores after the version and the hash. Add new ones only at
+# the end.
 HEADER = (
     *("now.index", "now.term", "now.cluster_ms", "now.wall_ms"),
     *("lease_ms", "heartbeat_ms", "grace_until_ms"),
@@ -40,8 +43,8 @@ FIELDS: Mapping[type, tuple[str, ...]] = MappingProxyType(
         for record in (Task, Run, Worker, Operation, Schedule)
     }
 )
-# Fields with few distinct values. Each value is stored once per section, and once in the loaded
-# state.
+# Fields with few distinct values. Each distinct value is stored only once per section. After
+# loading, records with equal values share one object.
 SHARED = (
     *("kind", "extras", "created", "status", "worker_id", "node"),
     *("progress_content_type", "result_content_type"),
@@ -52,7 +55,7 @@ SCHEDULE_COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ev
 
 
 class Form(NamedTuple):
-    """The stored fields of the state and of each record."""
+    """One version of the snapshot format: which fields of the state and its records are stored."""
 
     version: int
     header: tuple[str, ...]
@@ -78,6 +81,6 @@ _FORM_2 = Form(2, HEADER, FIELDS)
 def form_of(machine_version: int) -> Form:
     """The snapshot format for a state machine version.
 
-    All programs that support this version can read it.
+    Every release that supports *machine_version* can read this format.
     """
     return _FORM_2 if machine_version >= _RULES_OF_FORM_2 else _FORM_1

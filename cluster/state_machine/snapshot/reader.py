@@ -1,6 +1,6 @@
 """Rebuilds a state machine from the sections of a snapshot.
 
-Each section takes a few milliseconds.
+Reading one section takes a few milliseconds.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _EVENT_STATUSES: Mapping[str | None, TaskStatus | WorkerStatus | None] = Mapping
 
 
 class UnknownVersion(ValueError):
-    """A newer program wrote the snapshot."""
+    """The snapshot was written by a newer release, in a format that this release cannot read."""
 
 
 class Loader:
@@ -68,7 +68,7 @@ class Loader:
         self._fresh: dict[SubQueue | WorkerGroup, None] = {}
         self._newest_moment = Moment(0, 0, 0, 0)
         self._events_there = 0
-        self._values: dict[Any, Any] = {}  # One object for all equal values of the shared fields.
+        self._values: dict[Any, Any] = {}  # The table in which `_one` interns values.
         self._read: dict[str, Callable[..., None]] = {
             "header": self._header,
             "space": self._begin_space,
@@ -156,7 +156,8 @@ class Loader:
             queues.set_paused(queues.open(name), is_paused=True)
 
     def _tasks(self, columns: Sequence[Any], started: bytes, run_columns: Sequence[Any]) -> None:
-        # Ids are unique, so their column has one value per task.
+        # Count the tasks by the id column. Ids are unique, so this column is never collapsed into
+        # one shared value.
         tasks = list(self._records(Task, columns, count=len(columns[0])))
         runs = self._records(Run, run_columns, count=len(started))
         for at, run in zip(started, runs, strict=True):
@@ -257,8 +258,8 @@ class Loader:
         state = self._machine.state
         match source:
             case None:
-                # The item was removed before the snapshot was taken. An empty group takes its
-                # place.
+                # This sub-queue or worker group was removed before the snapshot was taken. Use an
+                # empty group as a placeholder.
                 return WorkerGroup(("", (), (), (), ""), Node(""))
             case (profile,):
                 return state.groups.by_profile[profile]
@@ -309,7 +310,7 @@ class Loader:
         return starmap(of, zip(*read, strict=True))
 
     def _leases(self, pairs: Any) -> dict[int, str]:
-        """A worker's leases. The snapshot contains the tasks before the workers."""
+        """A worker's leases. Their tasks are already loaded, as tasks precede workers."""
         tasks = self._space.tasks
         return {token: tasks[task_id].id for token, task_id in pairs}
 
@@ -319,7 +320,10 @@ class Loader:
         return state.kinds.find(plain) or state.open_kind(plain)
 
     def _moment(self, values: tuple[int, ...]) -> Moment:
-        """Return one object for all tasks of a log entry. Snapshots store these tasks together."""
+        """Return the `Moment` that all tasks submitted in the same log entry share.
+
+        These tasks are adjacent in a snapshot, so only the latest `Moment` needs to be cached.
+        """
         now = self._machine.state.now
         if now.plain == values:
             return now
@@ -328,7 +332,7 @@ class Loader:
         return self._newest_moment
 
     def _one(self, value: Any) -> Any:
-        """Return the one object that all fields with this value share."""
+        """Intern *value*, so that all equal values share one object."""
         return self._values.setdefault(value, value)
 
 

@@ -26,8 +26,10 @@ from quorate.cluster.state_machine.snapshot.format import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.operations import Operation
 
-RECORDS_MAX = 256  # The limit for a section, so that a record's index in it fits into a byte.
-BYTES_MAX = 256 * 1024  # Limit for the payloads of a section, unless a single record is larger.
+# The maximum number of records per section. A record's index in its section must fit in one byte.
+RECORDS_MAX = 256
+# The maximum total payload size of a section. A larger record gets a section of its own.
+BYTES_MAX = 256 * 1024
 
 
 R = TypeVar("R")
@@ -88,7 +90,7 @@ def _space(state: State, name: str, form: Form) -> Iterator[tuple[Any, ...]]:
 
 
 def _rows(kind: str, rows: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
-    """Sections of one kind that contain these rows."""
+    """Split *rows* into sections of the type *kind*."""
     for batch in _batches(rows):
         yield kind, *batch
 

@@ -10,11 +10,12 @@ from quorate.cluster.state_machine.new_task import Backoff
 def backoff_ms(backoff: Backoff, *, task_id: str, attempt: int) -> int:
     """The delay after failed attempt number *attempt*, counted from 1.
 
-    It uses only integers, and the jitter is a hash of task and attempt, so it is the same on every
-    node.
+    The result is the same on every node, because the calculation uses only integers and derives the
+    jitter from a hash of the task id and the attempt number.
     """
     ceiling = backoff.max_ms * 1_000
-    delay = backoff.initial_ms * 1_000  # In thousandths, so that small steps are not rounded away.
+    # In microseconds, so that small increases are not lost to rounding.
+    delay = backoff.initial_ms * 1_000
     for _ in range(attempt - 1):
         grown = delay * backoff.multiplier_thousandths // 1_000
         if grown == delay or delay >= ceiling:

@@ -1,7 +1,7 @@
 """Operations: requests that process a few tasks per log entry until all are done.
 
 An operation affects the tasks that existed when it was requested, and examines each one once. A
-purge removes a task if it is waiting when it is examined; a running task stays.
+purge removes the tasks that are waiting when it reaches them. It does not remove running tasks.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ _WAITING = (
 def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     """Start removing the waiting tasks of a queue.
 
-    It removes the newest first, because workers take the oldest meanwhile.
+    The purge starts with the newest tasks, because workers keep taking the oldest ones while it
+    runs.
     """
     queue = state.space(command.namespace).queues.by_name.get(command.queue)
     total = 0 if queue is None else sum(queue.by_status[status] for status in _WAITING)
@@ -88,7 +89,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             type=wanted.type,
             cursor=0 if action.is_oldest_first else state.newest_number + 1,
             end=state.newest_place,
-            total=0,  # Counting the tasks would take as long as the action itself.
+            # The tasks are not counted in advance, because that would take as long as the action.
+            total=0,
             filter=wanted,
         ),
     )
@@ -97,8 +99,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
 def _start(state: State, operation: Operation) -> Started | Refused:
     """Add *operation*, unless it exists already.
 
-    Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many are
-    unfinished.
+    Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many
+    operations are unfinished.
     """
     known = state.operations.find(operation.namespace, operation.id)
     if known is not None:
@@ -123,7 +125,7 @@ def _meaning(operation: Operation) -> tuple[object, ...]:
 
 
 def advance(state: State) -> bool:
-    """Let the first unfinished operation change one task, or skip some that do not match."""
+    """Advance the oldest unfinished operation by one step. Return False if there is none."""
     operation = state.operations.next_open()
     if operation is None:
         return False
@@ -137,7 +139,7 @@ def advance(state: State) -> bool:
 
 
 def _advance(state: State, operation: Operation) -> None:
-    """Do what `advance` describes, for an operation without a filter."""
+    """Advance an operation that has no filter: change one task, or skip some that do not match."""
     scan = _SCANS[operation.kind]
     for looks, (cursor, task) in enumerate(scan.looks(state, operation), start=1):
         operation.cursor = cursor
@@ -146,7 +148,7 @@ def _advance(state: State, operation: Operation) -> None:
             # `done` can exceed `total`: a task that was running at the start was not counted, but
             # may be waiting by now.
             operation.total = max(operation.total, operation.done)
-            # This changes the records that `looks` iterates over, so stop here.
+            # `scan.act` modifies the collection that this loop iterates over, so return afterwards.
             scan.act(state, task)
             return
         if looks == LOOKS_A_UNIT_MAX:
@@ -155,10 +157,10 @@ def _advance(state: State, operation: Operation) -> None:
 
 
 class _Scan(NamedTuple):
-    """How operations of one kind find and change their tasks."""
+    """The functions with which one type of operation finds its tasks and changes them."""
 
-    # Each step examines one record. It yields the cursor after this record, and the task if it
-    # matches.
+    # Each step examines one record. It yields the new cursor, and the task if it matches or else
+    # None.
     looks: Callable[[State, Operation], Iterator[tuple[int, Task | None]]]
     act: Callable[[State, Task], None]
 

@@ -37,7 +37,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
 
 
 def retry(state: State, command: Retry) -> Accepted | Refused:
-    """Restart a task that ended without a result, as if it had just been submitted."""
+    """Restart a failed, cancelled or expired task, as if it had just been submitted."""
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)

@@ -1,7 +1,7 @@
 """How long tasks of each type waited and ran, and how many attempts failed: for `/metrics`.
 
 The counts are part of the state, so they are the same on every node and continue after a restart.
-Only a limited number of types is counted separately.
+The first `TYPES_MAX` task types are counted separately, and all further types are counted together.
 """
 
 from __future__ import annotations
@@ -17,14 +17,16 @@ if TYPE_CHECKING:
 
 COUNTED_FROM: Final = 3  # The first state machine version that counts durations.
 TYPES_MAX: Final = 100
-OTHER: Final = "_other"  # Stands for all types beyond `TYPES_MAX`. No real type has this name.
+# The name under which all types after the first `TYPES_MAX` are counted. No real type has this
+# name.
+OTHER: Final = "_other"
 BOUNDS_MS: Final[tuple[int, ...]] = (
     *(5, 10, 25, 50, 100, 250, 500),
     *(1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000, 1_800_000),
 )
 
-# The sum in milliseconds, and the number of durations in each bucket. A bucket begins after the
-# bound of the previous bucket and ends at its own bound.
+# The sum in milliseconds, and the number of durations in each bucket. A bucket counts the durations
+# that are greater than the previous bound in `BOUNDS_MS` and at most its own bound.
 Plain = tuple[int, tuple[int, ...]]
 
 
@@ -82,7 +84,7 @@ class DurationsByType:
         self.by_type: dict[str, TypeDurations] = {}
 
     def of(self, type_: str) -> TypeDurations:
-        """The durations of this type. All types beyond `TYPES_MAX` share one record."""
+        """The durations of this type. All types after the first `TYPES_MAX` share one record."""
         found = self.by_type.get(type_)
         if found is not None:
             return found
@@ -105,7 +107,8 @@ class DurationsByType:
 def add_wait(state: State, task: Task, run: Run) -> None:
     """Count how long a task has waited before a worker got it.
 
-    A task that was returned by a worker keeps its place in the queue. It is not counted again.
+    If a worker has returned the task, the task kept its original arrival time. Its wait is then not
+    counted a second time.
     """
     if state.machine_version < COUNTED_FROM:
         return

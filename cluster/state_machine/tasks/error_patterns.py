@@ -1,9 +1,11 @@
-"""The pattern of an error: its first line, with `…` instead of quoted text and words with digits.
+"""Error patterns, which group similar error messages.
 
-So `no file 'a' for order 12` and `no file 'b' for order 7` have the same pattern. Bulk actions
-select tasks by their pattern, so it must be the same on every node. That is why the regular
-expressions are limited to ASCII: versions of Python differ in which other characters they know. A
-change of the patterns needs a new state machine version (`versions.py`).
+The pattern of an error is its first line, with `…` replacing all quoted text and every word that
+contains a digit. So `no file 'a' for order 12` and `no file 'b' for order 7` have the same pattern.
+Bulk actions select tasks by their pattern, so every node must compute the same pattern. The regular
+expressions therefore use ASCII mode, because Python versions differ in which other characters count
+as letters or digits. Any change to how patterns are computed needs a new state machine version
+(`versions.py`).
 """
 
 from __future__ import annotations
@@ -14,13 +16,14 @@ from functools import lru_cache
 from quorate.cluster.state_machine.model import Task
 
 PATTERN_CHARACTERS_MAX = 256
-# The cost of finding one error's pattern. A simple comparison of one task costs 1.
+# The cost of computing one error's pattern, relative to checking one task against a simple filter.
 PATTERN_WORK = 10
 _LINE_CHARACTERS_MAX = 2_048
 _BLANKS = " \t\r\n"
 _DIGIT = re.compile(r"\d", re.ASCII)
-# A quotation mark after a letter is an apostrophe, except in b'…'. Quoted text without a closing
-# quote is assumed to continue on the next line.
+# A quotation mark directly after a letter is treated as an apostrophe and starts no quoted text,
+# except in a bytes literal such as b'…'. Quoted text without a closing quote extends to the end of
+# the line.
 _QUOTED = re.compile(
     r"""["'`](?:(?<![\w…].)|(?<=\bb.))(?:(?<=")[^"]*+"?|(?<=')[^']*+'?|(?<=`)[^`]*+`?)""",
     re.ASCII,
@@ -33,7 +36,7 @@ _WITH_DIGITS = re.compile(r"\b[a-zA-Z_]*+\d\w*+(?:-\w++|[.:,/+]++[a-zA-Z_]*+\d\w
 def pattern_of(error: str | None) -> str:
     """The pattern of *error*; empty if there is no error.
 
-    If *error* is a pattern already, the result is the same text.
+    If *error* is already a pattern, it is returned unchanged.
     """
     return _pattern(first_line(error))
 
@@ -45,7 +48,7 @@ def has_pattern(task: Task, pattern: str) -> bool:
 
 
 def first_line(error: str | None) -> str:
-    """The first line of *error* that is not blank, shortened."""
+    """The first line of *error* that is not blank, truncated if it is very long."""
     if error is None:
         return ""
     return error.lstrip(_BLANKS)[:_LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)

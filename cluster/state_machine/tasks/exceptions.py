@@ -1,7 +1,7 @@
 """The exceptions of a task's failed attempts, as their workers described them.
 
-The state machine does not read the descriptions. They are for people, so they are left out when
-memory is short, and a task keeps only the exceptions of its newest attempts.
+The state machine does not read the descriptions. They only help people to debug, so they are not
+stored when memory is short. A task keeps only the exceptions of its newest attempts.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ ATTEMPTS_MAX = 10
 def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
     """Keep the exception of the current attempt.
 
-    It replaces the exception of an earlier run that belongs to the same attempt.
+    One attempt can have several runs, because a failed start does not count as an attempt. Only the
+    exception of the latest run is kept.
     """
     attempt = run.attempts + 1
     earlier = [each for each in run.exceptions if each[0] != attempt]

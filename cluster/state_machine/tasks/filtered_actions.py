@@ -1,8 +1,10 @@
 """Actions on the tasks that match a filter: retry, cancel and delete.
 
-An action changes the tasks that matched when it was requested and still match when it reaches them.
-It changes each task as the request for a single task would, and skips tasks for which that request
-would be refused.
+An action checks each task against the filter when it reaches that task. It skips the tasks that
+were submitted or ended after the action was requested.
+
+Each task is changed as if it had been retried, cancelled or deleted individually. If that
+individual request would be refused, the task is skipped.
 """
 
 from __future__ import annotations
@@ -27,16 +29,16 @@ class Action(NamedTuple):
 
     applies: Callable[[Task], bool]
     act: Callable[[State, Task], object]
-    # Retried tasks run in the order of submission. Other actions start with the newest tasks,
-    # because workers take the oldest ones meanwhile.
+    # `retry` starts with the oldest tasks, so that they run again in the order of submission. The
+    # other actions start with the newest tasks, because workers keep taking the oldest ones.
     is_oldest_first: bool = False
 
 
 def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     """Take one step: examine some tasks and change those that match.
 
-    The cost of the step is subtracted from `units_left`. The caller subtracts one unit, and this
-    function subtracts the rest.
+    This function subtracts the cost of the step from the work budget `units_left`, except for one
+    unit, which the caller subtracts.
     """
     action = ACTIONS[operation.kind]
     changes_max = min(CHANGES_A_STEP_MAX, state.units_left)

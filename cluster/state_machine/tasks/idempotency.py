@@ -1,8 +1,8 @@
 """Idempotency keys, which are remembered for a day, even if their task is removed earlier.
 
-A submission with a known key and the same body stands for the same task. A known key with another
-body is a conflict. No key is forgotten early: when there are too many, submissions with new keys
-are refused (`submissions.py`).
+A submission with a known key and the same body is a duplicate and returns the original task. A
+submission with a known key and a different body is refused as a conflict. Keys are never evicted
+early. When too many are stored, submissions with new keys are refused (`submissions.py`).
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.sharded_dict import Table
 
 REMEMBERED_MS = 86_400_000  # How long a key is remembered after the submission, in wall time.
-KEYS_MAX = 1_000_000  # The limit for all namespaces together.
+KEYS_MAX = 1_000_000  # The maximum number of keys across all namespaces.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
 
 class Remembered(NamedTuple):
-    """A key and what was submitted under it."""
+    """An idempotency key, with the id and the body digest of the task that used it."""
 
     slot: str  # A hash of namespace and key, because `Table` needs evenly distributed ids.
     body: bytes  # A digest of the submission, made by the gateway.
@@ -48,12 +48,12 @@ class Keys:
         return self._by_slot.get(slot)
 
     def add(self, remembered: Remembered) -> None:
-        """Add a key. It must be at least as recent as all stored keys."""
+        """Add a key. It must not expire before any key that is already stored."""
         self._by_slot[remembered.slot] = remembered
         self.in_order.append(remembered)
 
     def forget_due(self, now_ms: int) -> Remembered | None:
-        """Forget the oldest key and return it, if it has been remembered for long enough."""
+        """If the oldest key has expired, remove it and return it."""
         if not self.in_order or self.in_order[0].until_ms > now_ms:
             return None
         forgotten = self.in_order.popleft()

@@ -1,11 +1,12 @@
-"""Leases: the right of one worker to run a task. Results under an older lease are refused.
+"""Leases. A lease gives one worker the right to run a task.
 
-A lease ends with its worker's session, which heartbeats renew.
+A lease expires with its worker's session, which heartbeats renew. If a task has been leased again,
+a result that carries an older lease token is refused.
 
-Tokens come from one increasing counter. A token becomes invalid when its lease ends: the task was
-released or timed out, a heartbeat did not list the lease, or the worker left. The token of a lost
-worker stays valid until the task is leased again, because the worker may only have been slow and
-have finished the task.
+Tokens come from one increasing counter. A token becomes invalid when the task is released or times
+out, when a heartbeat does not list the lease, or when the worker leaves. The token of a lost worker
+stays valid until the task is leased again, because the worker may just be slow and may still
+deliver a result.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from quorate.cluster.state_machine.tasks import durations, transitions
 # The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2
 
-_new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
+_new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
 def grant(state: State, task: Task, worker: Worker) -> None:
@@ -78,8 +79,8 @@ def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
 def take_back(state: State, task: Task) -> Worker:
     """End the lease of a running task and return the worker that held it.
 
-    The task's status stays `processing`: the caller must change it. If the worker's offer still
-    holds (`is_standing`), the slot is free again.
+    The task's status stays `processing`, so the caller must change it. If the worker uses a
+    WebSocket (`is_standing`), the freed slot can take another task at once.
     """
     run = task.run
     assert run is not None, "a running task must have a Run record"
@@ -103,8 +104,8 @@ def take_back(state: State, task: Task) -> Worker:
 def seat(state: State, worker: Worker) -> None:
     """Update the free slots of a worker whose leases or blocked slots have changed.
 
-    For a long-polling worker (`is_standing` is false), a freed slot stays empty until the worker's
-    next offer.
+    For a long-polling worker (`is_standing` is false), a freed slot stays empty until the worker
+    polls again.
     """
     free_slots = free_slots_of(worker)
     if not worker.is_standing:
@@ -126,8 +127,8 @@ def renew(state: State, worker: Worker) -> None:
 def give_back(state: State, task: Task, *, why: str | None = None, turn: int | None = None) -> None:
     """Requeue a running task at its old position, or at the position *turn* if that is given.
 
-    If cancellation was requested, the task is cancelled. *why* is the reason in the event, None if
-    the worker released the task.
+    If cancellation was requested, the task is cancelled. *why* is the reason to record in the
+    event. It is None if the worker released the task itself.
     """
     worker = take_back(state, task)
     run = transitions.run_of(state, task)
@@ -158,7 +159,10 @@ def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...
 
 
 def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
-    """The tokens higher than *above*, with their task ids. Older leases are not read."""
+    """The worker's lease tokens that are higher than *above*, each with its task id.
+
+    The scan starts at the newest lease and stops at *above*.
+    """
     found = []
     for token in reversed(worker.leases):
         if token <= above:
@@ -226,7 +230,7 @@ def is_current(task: Task, token: int) -> bool:
 
 
 def lost(task: Task, token: int) -> Refused:
-    """The refusal of a token that is not valid for *task*."""
+    """Build the `Refused` reply for a lease token that is not valid for *task*."""
     newest = task.run.lease_token if task.run else None
     if newest is None or token > newest:
         detail = f"lease {token} on task {task.id} was never given"
@@ -238,7 +242,7 @@ def lost(task: Task, token: int) -> Refused:
 
 
 def unknown(task_id: str) -> Refused:
-    """The refusal for a task that does not exist."""
+    """Build the `Refused` reply for a task that does not exist."""
     return Refused(
         Refusal.TASK_UNKNOWN, f"task {task_id} is not known: never submitted, or removed since"
     )

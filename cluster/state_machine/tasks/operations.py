@@ -1,7 +1,7 @@
 """Records of operations: requests that may take more than one log entry.
 
-Every log entry advances the unfinished operations, which record their progress.
-`bulk_operations.py` does the work.
+Each log entry does part of the work of the unfinished operations. An `Operation` record stores how
+far the work has got. `bulk_operations.py` does the work.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from enum import StrEnum
 
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
-OPEN_MAX = 100  # The limit for unfinished operations; further ones are refused.
+OPEN_MAX = 100  # The maximum number of unfinished operations. Further operations are refused.
 REMEMBERED_MS = 3_600_000  # How long a finished operation can still be queried, in cluster time.
 REMEMBERED_MAX = 1_000
 
@@ -33,7 +33,7 @@ class OperationKind(StrEnum):
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """One operation. It examines each task once, in one direction; `cursor` is its position."""
+    """One operation. It makes a single pass over the tasks, and `cursor` is its position."""
 
     id: str
     namespace: str
@@ -42,14 +42,17 @@ class Operation:
     type: str | None  # Only tasks of this type; None means all types.
     # The position of the last examined task: its `turn` for `retry_dead`, otherwise its `number`.
     cursor: int
-    # The highest `Task.turn` when the operation started. Tasks that ended later are excluded.
+    # The value of `State.newest_place` when the operation started. A task that ends later gets a
+    # higher `Task.turn`, and the operation skips it. A purge does not use this field.
     end: int
-    total: int  # How many tasks matched at the start. It increases if `done` exceeds it.
+    # How many tasks matched at the start. It is raised to `done` whenever `done` exceeds it. An
+    # operation with a filter does not count its tasks in advance and starts at 0.
+    total: int
     done: int = 0  # How many tasks the operation has changed.
     finished_ms: int | None = None  # Cluster time.
-    # The filter's times are calendar dates. The kinds `purge` and `retry_dead` have no filter.
+    # The filter's times are calendar time. `purge` and `retry_dead` operations have no filter.
     filter: TaskFilter | None = None
-    by: str | None = None  # Who requested it: see `Signed`.
+    by: str | None = None  # The user who requested the operation (see `Signed`).
 
     @property
     def key(self) -> OperationKey:
@@ -58,7 +61,7 @@ class Operation:
 
 
 class Operations:
-    """The unfinished operations, processed one after the other, and the recently finished ones."""
+    """The unfinished and the recently finished operations. Operations run one at a time."""
 
     __slots__ = ("finished", "open")
 
@@ -72,12 +75,12 @@ class Operations:
         yield from self.open.values()
 
     def find(self, namespace: str, operation_id: str) -> Operation | None:
-        """The operation, if it is unfinished or remembered."""
+        """The operation, if it is unfinished or finished recently."""
         key = (namespace, operation_id)
         return self.open.get(key) or self.finished.get(key)
 
     def add(self, operation: Operation) -> None:
-        """Add an operation, finished or not, after the others."""
+        """Append an operation to `open` or to `finished`, depending on its state."""
         part = self.open if operation.finished_ms is None else self.finished
         part[operation.key] = operation
 
@@ -86,7 +89,7 @@ class Operations:
         return next(iter(self.open.values()), None)
 
     def finish(self, operation: Operation, now_ms: int) -> None:
-        """Mark an operation as finished; if too many are remembered, forget the oldest one."""
+        """Mark an operation as finished. If `finished` gets too long, drop its oldest entry."""
         del self.open[operation.key]
         operation.finished_ms = now_ms
         self.add(operation)
@@ -94,14 +97,17 @@ class Operations:
             self.finished.popitem(last=False)
 
     def forget_due(self, now_ms: int) -> bool:
-        """Forget the oldest finished operation, if it has been remembered for long enough."""
+        """Remove the oldest finished operation if it finished at least `REMEMBERED_MS` ago."""
         if self.forget_ms() > now_ms:
             return False
         self.finished.popitem(last=False)
         return True
 
     def forget_ms(self) -> int:
-        """The cluster time at which the oldest finished operation is forgotten. One must exist."""
+        """The cluster time at which the oldest finished operation is removed.
+
+        There must be at least one finished operation.
+        """
         oldest = next(iter(self.finished.values()))
         assert oldest.finished_ms is not None, "a finished operation must have an end time"
         return oldest.finished_ms + REMEMBERED_MS

@@ -1,6 +1,6 @@
 """Applies the commands with which workers report results, failures and progress.
 
-Handles retries.
+This module also decides whether a failed task is retried.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
 # The first state machine version in which a failed start does not count as an attempt.
 UNSTARTED_RETRIED_FROM: Final = 3
-# The maximum number of consecutive failed starts. With backoff, that many tries take ten minutes,
-# which is longer than a rolling deployment.
+# The maximum number of consecutive failed starts. With `UNSTARTED_BACKOFF`, these tries are spread
+# over ten minutes, so a task survives a rolling deployment of new worker code.
 UNSTARTED_MAX: Final = 16
 UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thousandths=0)
 
@@ -52,9 +52,10 @@ UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thous
 def fail_attempt(
     state: State, task: Task, error: str, *, may_retry: bool, worker_id: str | None
 ) -> None:
-    """Count a failed run, whose lease has ended, and retry the task or make it a dead letter.
+    """Count a failed run, and retry the task or make it a dead letter.
 
-    If cancellation was requested, the task is cancelled and the run is not counted.
+    The run's lease must already have ended. If cancellation was requested, the task is cancelled
+    and the run is not counted.
     """
     run = transitions.run_of(state, task)
     run.killed = 0
@@ -84,8 +85,9 @@ def fail_attempt(
 def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | None) -> None:
     """Retry a task that could not start because it is incompatible with the worker's code.
 
-    Other workers, which may run another version, are preferred (`scheduler.py`). The run does not
-    count as an attempt, but after `UNSTARTED_MAX` such runs in a row the task is a dead letter.
+    For the retry, `scheduler.py` prefers other workers, because they may run a different version of
+    the code. The run does not count as an attempt, but after `UNSTARTED_MAX` such runs in a row the
+    task becomes a dead letter.
     """
     run = transitions.run_of(state, task)
     if run.cancel_requested:
@@ -126,8 +128,9 @@ def _retry_after(
 def lose_delivery(state: State, task: Task) -> None:
     """End a lost worker's lease. Requeue the task at its old position, or make it a dead letter.
 
-    This does not count as an attempt. But the number of lost workers is limited, because the task
-    itself may crash its workers. The token stays valid until the task is leased again.
+    Losing a worker does not count as an attempt. But the task itself may be what crashes its
+    workers, so it becomes a dead letter after `DELIVERIES_KILLED_MAX` losses in a row. The token
+    stays valid until the task is leased again.
     """
     run = transitions.run_of(state, task)
     if state.machine_version >= suspects.SUSPECTS_FROM:
@@ -153,7 +156,7 @@ def return_from_lost(state: State, task: Task) -> None:
         run.late_token = run.lease_token
 
 
-_new: Final = tuple.__new__  # Creates an `Accepted` in a third of the usual time.
+_new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its constructor.
 
 
 def complete(state: State, command: Complete) -> Accepted | Refused:
@@ -277,7 +280,7 @@ def _too_large(what: str, task_id: str, size: int) -> Refused:
 
 
 def _open_run(task: Task, token: int) -> Run | None:
-    """The run, if an outcome under *token* may still be accepted."""
+    """Return the task's `Run` if a result or failure with *token* can still be accepted."""
     run = task.run
     if run is None:
         return None
@@ -291,7 +294,7 @@ def _was_accepted(task: Task, token: int) -> bool:
 
 
 def _end_run(state: State, task: Task, run: Run) -> str | None:
-    """Accept the run's token and end its lease.
+    """Record that an outcome was accepted for the run's lease token, and end the lease.
 
     Returns the worker's id, or None if the worker was lost.
     """

@@ -42,21 +42,22 @@ from quorate.cluster.state_machine.tasks.idempotency import (
 
 SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
 
-_new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
+_new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
 def submit(state: State, command: Submit) -> Submitted | Refused:
     """Add the new tasks. Tasks that already exist are left unchanged.
 
-    Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when a known id or key has another body;
-    IDEMPOTENCY_FULL when too many keys are remembered; QUEUE_FULL when a queue would get longer
-    than its settings allow; CLUSTER_FULL when the new tasks exceed the memory quota.
+    Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
+    with a different body; IDEMPOTENCY_FULL when too many idempotency keys are stored; QUEUE_FULL
+    when a queue would get longer than its settings allow; CLUSTER_FULL when the new tasks exceed
+    the memory quota.
     """
     return _submit(state, command.tasks)
 
 
 def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
-    """Add each task that `submit` would accept by itself."""
+    """Accept or refuse each task separately, as if each had its own `Submit` command."""
     together = _submit(state, command.tasks)
     if isinstance(together, Submitted):
         return together.tasks
@@ -89,9 +90,10 @@ def _submit(state: State, news: tuple[NewTask, ...]) -> Submitted | Refused:
 
 
 def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
-    """Find out which tasks are new and reserve their memory, or refuse all.
+    """Find out which tasks are new and reserve memory for them, or refuse the whole command.
 
-    If the idempotency key is known, the task id is not compared.
+    If a task's idempotency key is already stored, the key alone decides whether the task is a
+    duplicate. Its id is then ignored.
     """
     are_new = []
     by_id: dict[tuple[str, str], NewTask] = {}  # The new tasks that were found so far.
@@ -137,14 +139,15 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
 
 
 def _has_equal(state: State, new: NewTask, earlier: dict[UniqueKey, None]) -> bool:
-    """Whether *new* equals a unique task in the state or earlier in the same command."""
+    """Whether *new* duplicates a unique task that is stored or comes earlier in this command."""
     unique = None if new.extras is None else new.extras.unique
     if unique is None:
         return False
     key = unique_key(new.kind, unique)
     if key in earlier or state.unique_tasks.find(new.kind, unique, state.now.wall_ms) is not None:
         return True
-    earlier[key] = None  # This task is not a duplicate, so later ones are compared with it.
+    # Record this new task, so that later tasks in the command are compared with it.
+    earlier[key] = None
     return False
 
 
@@ -162,7 +165,7 @@ def _newly_remembered(state: State, tasks: Iterable[NewTask]) -> int:
 
 
 def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
-    """The refusal if a queue would get longer than its settings allow."""
+    """Return a refusal if *tasks* would make a queue exceed its `max_length`."""
     added: dict[Queue, int] = {}  # How many tasks each queue would get.
     for new in tasks:
         queue = state.space(new.kind.namespace).queues.by_name.get(new.kind.queue)
@@ -217,7 +220,7 @@ def _keys_full() -> Refused:
 
 
 def _is_same(new: NewTask, known: Task | NewTask) -> bool:
-    """Whether *new* equals the earlier task with its id, in the state or in the same command."""
+    """Whether *new* has the same body as *known*, an earlier task with the same id."""
     if isinstance(known, Task):
         return _body_of(known) == _body(new, created_at_ms=known.created.wall_ms)
     return _body(known) == _body(new)
@@ -247,7 +250,7 @@ def _are_of_one_kind(tasks: tuple[NewTask, ...]) -> bool:
 
 
 def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
-    """Add new tasks of one kind, with one update of the data that they share."""
+    """Add new tasks that have the same `Kind`. Their shared records are updated only once."""
     kind = quota.share(state, news[0].kind, len(news))
     tasks = []
     waiting = []
@@ -266,7 +269,7 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
 
 
 def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
-    """Let the scheduler lease new tasks, except those that wait for their key."""
+    """Pass new tasks to the scheduler, except those whose ordering key another task has locked."""
     ready = [
         task
         for task in tasks

@@ -1,13 +1,17 @@
-"""Suspects: tasks whose worker was lost.
+"""Suspects: tasks whose worker was lost, and which may therefore have crashed that worker.
 
-Each suspect runs alone until a worker has finished or returned it.
+A suspect runs *alone*, on a worker that has no other task. It stays a suspect until a worker
+reports its result or failure, or returns it.
 
-Any task of a lost worker may have caused the loss. So a task is blamed for the loss only if the
-worker had no other task. Each task is next leased to a worker that runs nothing else at the same
-time. If all workers are busy, one is *reserved*: it gets no more tasks until its current ones have
-ended and it can run the suspect. Of the workers that are able to run a suspect, at most half may
-run suspects at a time, but always at least one. The other workers continue with ordinary tasks, and
-each worker also takes ordinary tasks between two suspects.
+If a lost worker was running several tasks, it is not known which of them caused the crash. They all
+become suspects, but a crash is counted against a task only if the worker had no other task.
+
+If all workers are busy, one is *reserved*. It gets no new tasks until its current ones have ended,
+and then runs the suspect.
+
+At most half of the suitable workers run suspects at the same time, although one worker is always
+allowed to. The other workers continue with ordinary tasks. After running a suspect, a worker gets
+ordinary tasks before it gets the next suspect.
 """
 
 from __future__ import annotations
@@ -29,7 +33,8 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
 SUSPECTS_FROM = 3  # The first state machine version in which a lost worker's tasks become suspects.
-# At most this many workers may run suspects at once, because every log entry checks each of them.
+# At most this many workers may run suspects at once, because each of these workers must be checked
+# again for every log entry.
 PLACES_MAX = 100
 
 
@@ -39,8 +44,8 @@ def charge(state: State, worker: Worker) -> None:
         return
     (task_id,) = worker.leases.values()
     run = transitions.run_of(state, state.spaces[worker.namespace].tasks[task_id])
-    # Before state machine version 3, `killed` also counted lost workers that were running other
-    # tasks too.
+    # If the task was not a suspect yet, restart the count. Its old value may come from before state
+    # machine version 3, when `killed` also counted workers that had other tasks.
     run.killed = run.killed + 1 if run.is_suspect else 1
     run.is_suspect = True
 
@@ -86,8 +91,10 @@ def isolate(state: State) -> None:
     ]
     turns = [(_first_turn(sub_queue), at) for at, sub_queue in enumerate(sub_queues)]
     heapify(turns)
-    stuck: list[list[WorkerGroup]] = []  # Groups without a free worker, which are not tried again.
-    # The worker groups of suspects that a concurrency or rate limit is blocking.
+    # The worker groups that had no free worker. This pass does not try them again.
+    stuck: list[list[WorkerGroup]] = []
+    # For each suspect that is blocked by a concurrency or rate limit, the worker groups that could
+    # run it.
     limited: list[list[WorkerGroup]] = []
     while turns:
         _, at = heappop(turns)
@@ -106,8 +113,8 @@ def isolate(state: State) -> None:
 def is_admitted(state: State, sub_queue: SubQueue) -> bool:
     """Whether the concurrency and rate limits allow the sub-queue's first task to start.
 
-    If not, a worker that is reserved for the suspect stays reserved. So the suspect can start as
-    soon as the limits let it.
+    While a limit blocks the suspect, a worker that was reserved for it stays reserved. The suspect
+    can then start as soon as the limits allow.
     """
     first = sub_queue.tasks.first
     return first is not None and usage.is_free(state, first.kind)
@@ -125,7 +132,8 @@ def groups_of(sub_queue: SubQueue) -> list[WorkerGroup]:
 def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
     """Choose an idle worker to run the next suspect task.
 
-    None if no worker is free, or if the allowed number of workers already run suspects.
+    Returns None if no worker is free, or if the maximum number of workers are already running
+    suspects.
 
     Reserved workers go first, then those that have gone longest without a new task.
     """
@@ -157,8 +165,8 @@ def _serve(state: State, sub_queue: SubQueue, groups: list[WorkerGroup]) -> bool
 def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
     """Reserve the worker with the fewest leases.
 
-    Does nothing if the maximum number of workers already run suspects, or while another reserved
-    worker is still finishing its tasks.
+    Does nothing if the maximum number of workers are already running suspects, or while another
+    reserved worker is still finishing its tasks.
     """
     if not _is_place_left(state, groups):
         return
@@ -178,7 +186,7 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
 def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
     """Release the reserved workers that no suspect task needs any more.
 
-    *awaiting* contains the worker groups that suspects are still waiting for.
+    *awaiting* lists the worker groups that could run the suspects that are still waiting.
     """
     reserved = state.groups.reserved
     for number in sorted(reserved):

@@ -14,8 +14,9 @@ Pair = tuple[str, str]
 class TaskFilter(NamedTuple):
     """A task must match every field that is set.
 
-    Requests have calendar times, tasks have wall times: see `in_wall_time`. Add new fields at the
-    end, because the log contains filters as lists of values.
+    The times in a request are calendar time, but tasks store wall time. `in_wall_time` converts a
+    filter before it is applied. Add new fields at the end, because the log contains filters as
+    lists of values.
     """
 
     status: TaskStatus | None = None
@@ -26,10 +27,11 @@ class TaskFilter(NamedTuple):
     created_before_ms: int | None = None
     finished_from_ms: int | None = None
     finished_before_ms: int | None = None
-    meta: tuple[Pair, ...] = ()  # The task has all these pairs, and maybe others.
+    # The task's metadata must contain all these pairs, and may contain others.
+    meta: tuple[Pair, ...] = ()
     text: str | None = None  # See `text_search.py`.
     error: str | None = None  # The pattern of the error: see `error_patterns.py`.
-    code_version: str | None = None  # The code version of the worker that had the newest run.
+    code_version: str | None = None  # The code version of the worker that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
     tenant: str | None = None
     key: str | None = None
@@ -52,8 +54,8 @@ class TaskFilter(NamedTuple):
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
         """The tasks that match every field except `text` and `error`, in the same order.
 
-        It goes through the tasks once for each field that is set, which is much faster than one
-        call for each task.
+        This method makes one pass over the tasks for each field that is set. That is much faster
+        than calling a function for each task.
         """
         status, queue, type_, worker_id = self[:4]
         if status is not None:

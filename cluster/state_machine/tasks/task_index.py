@@ -1,9 +1,10 @@
 """All tasks of a namespace in the order of submission, with fast filters.
 
-Tasks are stored on pages by their numbers. Each page counts its tasks by status, queue and type, so
-a filtered search skips pages without a match. This takes about as much memory per task as one more
-reference. With an index for each filter instead, every index would take one reference per task, and
-tasks would have to move between indexes.
+The tasks are divided into pages, each of which covers a range of task numbers. Each page counts its
+tasks by status, queue and type, so a filtered search skips pages without a match.
+
+The pages cost about one pointer of memory per task. A separate index for each filter field would
+cost one pointer per task in every index, and tasks would have to be moved between indexes.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ class Look(NamedTuple):
     """One step of a search."""
 
     cursor: int  # The task number from which the search continues.
-    examined: int  # The cost of the step. Examining one task without a text search costs 1.
+    # The cost of the step, where 1 is the cost of checking one task against simple filters.
+    examined: int
     task: Task | None  # A task that matches.
 
 
@@ -85,8 +87,8 @@ class Listing:
     def before(self, number: int, wanted: TaskFilter) -> Iterator[tuple[int, Task | None]]:
         """The tasks with numbers below *number* that match, newest first.
 
-        Each step examines one task or skips one page. It yields the number to continue from, and
-        the task if it matches. Do not change tasks during the iteration.
+        Each step examines one task or skips one page. It yields the task number to continue from,
+        and the task if it matches or else None. Do not change tasks during the iteration.
         """
         for page in self._order.before((number >> PAGE_BITS) + 1):
             if not page.may_have(wanted):
@@ -100,8 +102,8 @@ class Listing:
     def search(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
         """Find the tasks with numbers below *number* that match, newest first.
 
-        Each step examines the rest of one page, or the texts of one task. Do not change tasks
-        during the iteration.
+        Each step either applies the simple filters to the rest of one page, or applies the slower
+        `text` and `error` filters to one task. Do not change tasks during the iteration.
         """
         for page in self._order.before((number - 1 >> PAGE_BITS) + 1):
             start = page.number << PAGE_BITS
@@ -113,7 +115,7 @@ class Listing:
             yield Look(start, end, None)
 
     def search_oldest_first(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
-        """Find the tasks with numbers above *number* that match, oldest first, as `search` does."""
+        """Like `search`, but find the matching tasks with numbers above *number*, oldest first."""
         for page in self._order.after((number + 1 >> PAGE_BITS) - 1):
             last = ((page.number + 1) << PAGE_BITS) - 1
             if not page.may_have(wanted):
@@ -124,7 +126,7 @@ class Listing:
             yield Look(last, len(tasks), None)
 
     def extend(self, tasks: Iterable[Task]) -> None:
-        """Add tasks in order. Their numbers must be higher than all others."""
+        """Add tasks in order. Their numbers must be higher than those of all stored tasks."""
         page = None
         for task in tasks:
             number = task.number >> PAGE_BITS
@@ -168,7 +170,7 @@ class Listing:
 
 
 def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
-    """Check each task against the remaining filters, `text` and `error`, and yield one `Look`."""
+    """Check each task against the `text` and `error` filters, and yield a `Look` for each task."""
     text, error = wanted.text, wanted.error
     for task in tasks:
         work = 0

@@ -1,7 +1,7 @@
-"""Search for a text in a task's data, result and error.
+"""Substring search in a task's payload, result and error.
 
-The text may be in a string, in the name of a field, or in a number. Data in JSON and in msgpack
-give the same results. Searching changes nothing and is the same on every node.
+A match can be inside a string value, a field name or a number. JSON and msgpack payloads give the
+same results. A search does not change the state, and gives the same results on every node.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ import msgpack
 from quorate.cluster.state_machine.model import Task
 
 WORK_MIN = 10
-# Searching this many bytes takes about as long as examining one task.
+# Searching this many bytes takes about as long as checking one task against simple filters.
 BYTES_A_LOOK = 200
 JSON = "application/json"
 MSGPACK = "application/msgpack"
 _PART_OF_A_NUMBER = re.compile(r"[-+.eE]*\d[-+.eE\d]*", re.ASCII)
-# Each JSON escape is replaced by one byte that JSON never contains. Otherwise a search for `n`
-# would match `\n`.
+# Before a search, each JSON escape sequence is replaced by a control byte that cannot occur in a
+# JSON string. Otherwise a search for `n` would match `\n`.
 _ESCAPES = (
     *((rb"\\", b"\x01"), (rb"\"", b"\x02")),
     *((rb"\n", b"\n"), (rb"\r", b"\r"), (rb"\t", b"\t"), (rb"\b", b"\b"), (rb"\f", b"\f")),
@@ -52,7 +52,7 @@ def has_text(task: Task, text: str) -> bool:
 
 
 def work_of(task: Task) -> int:
-    """The cost of `has_text` for this task. Examining a task with other filters costs 1."""
+    """The cost of `has_text` for this task, relative to checking it against simple filters."""
     size = len(task.payload)
     run = task.run
     if run is not None:
@@ -80,13 +80,14 @@ def _is_in(needle: _Needle, payload: bytes, content_type: str) -> bool:
         value = msgpack.unpackb(payload, strict_map_key=False)
         in_json = json.dumps(value, ensure_ascii=False, default=_nothing).encode()
     except (ValueError, TypeError):
-        # The gateway never writes a payload that fails here. Fall back to searching the raw bytes.
+        # This should not happen for a payload that the gateway wrote. Fall back to searching the
+        # raw bytes.
         return needle.plain in payload
     return _is_in_json(needle, in_json)
 
 
 def _is_in_json(needle: _Needle, payload: bytes) -> bool:
-    """Whether a string or a number contains the text. The rest of the JSON does not count."""
+    """Whether the search text occurs in a JSON string or number. All other syntax is ignored."""
     parts = _without_escapes(payload).split(b'"')
     if needle.without_escapes in b'"'.join(parts[1::2]):
         return True

@@ -1,7 +1,8 @@
 """Actions that become due: timeouts, lost workers, starts, retries, expiries and removals.
 
-A log entry takes at most `UNITS_MAX` actions; the rest stay due for the next entry. Each rule takes
-one action, or returns False if none is due.
+Each log entry has a work budget of `UNITS_MAX` actions. Any further due actions are left for the
+next entry. A *rule* is a function that performs one due action of a certain type, or returns False
+if no such action is due.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from quorate.cluster.state_machine.tasks import (
 
 UNITS_MAX = 1_000
 
-_Rule = Callable[[State], bool]  # Takes one due action; False if there is none.
+_Rule = Callable[[State], bool]  # Performs one due action, or returns False if none is due.
 
 
 def run_timers(state: State) -> int:
@@ -51,7 +52,7 @@ def run_timers(state: State) -> int:
 
 
 def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
-    """Apply each rule until it finds nothing that is due, at most *units_max* times in total."""
+    """Call each of *rules* until it returns False. Stop after *units_max* units of work."""
     left = state.units_left - units_max
     for rule in rules:
         while state.units_left > left and rule(state):
@@ -98,7 +99,7 @@ def _earlier(one: int | None, other: int | None) -> int | None:
 
 
 def deadline_ms(state: State, worker: Worker) -> int:
-    """The cluster time at which a session is lost."""
+    """The cluster time at which the worker's session expires."""
     return max(worker.deadline_ms, state.grace_until_ms)
 
 
@@ -114,22 +115,26 @@ def _next_timer(state: State) -> tuple[Task | None, int | None]:
 
 
 def _open_gates(state: State) -> None:
-    """Let tasks start whose rate limit allows them now.
+    """Unblock the tasks whose rate limit now allows them to start.
 
-    `UNITS_MAX` does not apply here. Loading a snapshot opens all due gates, so a node that left
-    some closed would differ from a node that has just restarted.
+    All due gates (rate limiters) are opened, regardless of the work budget `UNITS_MAX`. Loading a
+    snapshot also opens all of them. If this function left some closed, a running node would diverge
+    from a node that has just restarted.
     """
     while (gate := state.flow.timers.first) is not None and by_timer(gate)[0] <= state.flow.now_ms:
         usage.reopen(state, gate)
 
 
 def _run_schedule(state: State) -> bool:
-    """Take one step for the schedule that is due first."""
+    """Process the earliest due schedule once."""
     return state.schedules.timers.first is not None and due_moments.take_due(state)
 
 
 def _time_out(state: State) -> bool:
-    """End a run that took too long. Its worker finds out when the lease is reported as lost."""
+    """End a run that took too long.
+
+    The worker learns of the timeout later, when the cluster tells it that it has lost the lease.
+    """
     task = state.timeouts.first
     if task is None or due_ms(by_timeout(task)) > state.now.cluster_ms:
         return False
@@ -146,7 +151,11 @@ def _time_out(state: State) -> bool:
 
 
 def _lose(state: State) -> bool:
-    """Take one step to remove a silent worker: end the session, revoke a lease, or finish."""
+    """Perform the next step in removing a worker whose session has expired.
+
+    The first step ends the session. Each further step revokes one lease. The last step moves the
+    worker to `state.lost`.
+    """
     worker = next(iter(state.sessions.values()), None)
     if worker is None:
         return False
@@ -202,7 +211,7 @@ def _forget_key(state: State) -> bool:
 
 
 def _forget_submission(state: State) -> bool:
-    """Remove a submission whose uniqueness period has ended, so that duplicates are accepted."""
+    """Remove a unique task's expired deduplication record, so that an equal task is accepted."""
     if not state.unique_tasks.recent or not state.unique_tasks.forget_due(state.now.wall_ms):
         return False
     state.bytes_used -= sizes.KEY_BYTES

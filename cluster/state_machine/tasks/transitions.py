@@ -1,7 +1,7 @@
-"""Changes of a task's status. Only `move` sets the status.
+"""Changes of a task's status. Only `move` changes the status of an existing task.
 
-It also updates everything that depends on the status: the counters, the queue of a pending task,
-the dead letters, and the task's one timer in wall time.
+`move` also updates everything that depends on the status: the counters, the queue of a pending
+task, the dead letters, and the task's timer.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def move(state: State, task: Task, status: TaskStatus, turn: int | None = None) 
 
 
 def enter(state: State, task: Task) -> None:
-    """Add *task* to the collection for its status; a running task is in none."""
+    """Add *task* to the collection for its status, if there is one. Running tasks have none."""
     status = task.status
     if status is PENDING:
         kind = task.kind
@@ -87,7 +87,7 @@ def _show(state: State, task: Task) -> None:
 
 
 def release_key(state: State, task: Task) -> None:
-    """Give the key of an ended task to the next task that waits for it."""
+    """Unlock the ordering key of an ended task, and pass the lock to the next waiting task."""
     key = key_of(task)
     assert key is not None, "only a task with a key can release one"
     following = keys.release(task.kind.home, task, key)
@@ -139,10 +139,10 @@ def drop_timer(state: State, task: Task) -> None:
 
 
 def timer_of(task: Task) -> int | None:
-    """The timer that *task* should have."""
+    """Compute the value that `task.timer` should have."""
     status = task.status
     if status is PROCESSING or status is FAILED:
-        # Running tasks have a timeout instead; dead letters do not expire.
+        # Running tasks use `Run.timeout` instead of a timer. Dead letters do not expire.
         return None
     if status is PENDING:
         due_ms = task.expires_at_ms
@@ -159,7 +159,7 @@ def timer_of(task: Task) -> int | None:
 
 
 def _due_while_retrying(task: Task) -> int:
-    """When the next attempt is due, or the expiry if it comes first."""
+    """The time of the next attempt or the task's expiry time, whichever is earlier."""
     run = task.run
     assert run is not None, "a retrying task must have a Run record"
     assert run.retry_at_ms is not None, "a retrying task must have a retry time"
@@ -169,7 +169,7 @@ def _due_while_retrying(task: Task) -> int:
 
 
 def is_expired(state: State, task: Task) -> bool:
-    """Whether *task* has waited too long."""
+    """Whether the TTL of *task* has run out."""
     return task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms
 
 
@@ -186,7 +186,7 @@ def next_turn(state: State, priority: int = 0) -> int:
 
 def make_ready(state: State, task: Task) -> None:
     """Make *task* pending, behind all tasks of its priority that are pending already."""
-    # `run_of` also creates a missing run, which `move` needs.
+    # `move` needs a `Run` record, and `run_of` creates one if the task has none.
     run_of(state, task).retry_at_ms = None
     move(state, task, PENDING, turn=next_turn(state, task.kind.priority))
     state.happened("ready", task)
@@ -200,7 +200,10 @@ def finish(
     attempt: int | None = None,
     error: str | None = None,
 ) -> None:
-    """End *task*. The event is named after the status. If given, *error* replaces the old error."""
+    """End *task*.
+
+    The name of its event is the new status. If given, *error* replaces the old error.
+    """
     run = task.run or run_of(state, task)
     run.finished_at_ms = state.now.wall_ms
     run.retry_at_ms = None
@@ -225,14 +228,15 @@ def set_error(state: State, run: Run, error: str | None) -> None:
 
 
 def expire(state: State, task: Task) -> None:
-    """End a task that waited too long."""
+    """End a task whose TTL has run out."""
     finish(state, task, TaskStatus.EXPIRED)
 
 
 def remove(state: State, task: Task, *, why: str | None = None) -> None:
     """Remove a task that is not running.
 
-    *why* is the reason in the event, or None if a user requested the removal.
+    *why* is the reason to record in the event. It is None if a user requested the removal or the
+    task's retention period has ended.
     """
     space = task.kind.space
     queue = task.kind.home

@@ -1,8 +1,8 @@
 """Default options of task types, set by the worker that registered last (`@task` in Python).
 
-If a submission does not set an option, the task gets the type's value, whichever client submits it.
-The task also keeps the submitted values, so a repeated submission is recognized even if the options
-have changed since.
+If a submission does not set an option, the task gets the default of its type, no matter which
+client submitted it. The task also keeps the submitted values, so a repeated submission is
+recognized even if the options have changed since.
 """
 
 from __future__ import annotations
@@ -13,22 +13,23 @@ from typing import Any
 from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy, TypeOptions
 
-# The limit for the options of all types. If they exceed it, the options that were set first are
+# The memory limit for the options of all types together. If it is exceeded, the oldest options are
 # removed.
 BYTES_MAX = 8 << 20
 
-_new = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
+_new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
 class OptionsByType:
-    """The options of all types that have any, in the order in which they were set."""
+    """The default options by task type, in the order in which they were set."""
 
     __slots__ = ("_by_type", "_newest", "bytes_used")
 
     def __init__(self) -> None:
         self.bytes_used = 0  # As estimated by `memory/sizes.py`.
         self._by_type: dict[tuple[str, str], TypeOptions] = {}  # By namespace and type.
-        self._newest: tuple[Kind, Kind] | None = None  # The last kind looked up, and the result.
+        # A cache of the last call of `_applied`: its argument and its result.
+        self._newest: tuple[Kind, Kind] | None = None
 
     def items(self) -> Iterator[tuple[str, TypeOptions]]:
         """All options in order, each with its namespace."""
@@ -36,7 +37,10 @@ class OptionsByType:
             yield namespace, options
 
     def set(self, namespace: str, type_: str, options: TypeOptions | None) -> bool:
-        """Replace the options of a type, or remove them (None). Returns whether they changed."""
+        """Replace the options of a type, or remove them if *options* is None.
+
+        Returns whether they changed.
+        """
         key = (namespace, type_)
         if self._by_type.get(key) == options:
             return False
@@ -72,9 +76,9 @@ class OptionsByType:
 
 
 def _with_options(kind: Kind, options: TypeOptions) -> Kind:
-    """Return the kind, with omitted options filled in from *options*.
+    """Return *kind*, with omitted options filled in from *options*.
 
-    If nothing changes, it is the same object.
+    If no value changes, the result is *kind* itself rather than a copy.
     """
     given: tuple[Any, ...] = (kind.queue, kind.priority, *kind.policy, kind.requires, kind.meta)
     given += (kind.limits,)

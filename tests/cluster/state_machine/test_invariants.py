@@ -101,11 +101,11 @@ def keep_a_suspect_waiting(state):
 
 FAULTS = {
     "bytes_used is 7": lambda s: setattr(s, "bytes_used", 7),
-    "the shared kinds do not match the tasks": lambda s: setattr(task(s, "waits").kind, "tasks", 9),
-    "waits has a copy of its kind": lambda s: setattr(
+    "the SharedKind records do not match": lambda s: setattr(task(s, "waits").kind, "tasks", 9),
+    "waits has a copy of its SharedKind": lambda s: setattr(
         task(s, "waits"), "kind", copied(task(s, "waits").kind)
     ),
-    "the kind of task waits refers to the wrong namespace": lambda s: setattr(
+    "the SharedKind of task waits refers to the wrong namespace": lambda s: setattr(
         task(s, "waits").kind, "level", Ordered(by_turn)
     ),
     "its log entry counts 9 tasks": lambda s: setattr(task(s, "waits").created, "tasks", 9),
@@ -126,13 +126,15 @@ FAULTS = {
     "0 tasks counted as failed, expected 1": lambda s: s.spaces["default"].tally.by_status.update(
         {TaskStatus.FAILED: 0}
     ),
-    "7 tasks by the counters, 6 in the table": lambda s: setattr(
+    "the counters say 7 tasks, the table has 6": lambda s: setattr(
         s.spaces["default"].tally, "submitted_ever", 7
     ),
     "7 workers counted as active, expected 1": lambda s: setattr(
         s.spaces["default"].tally, "workers_active", 7
     ),
-    "the roster does not match the workers": lambda s: s.spaces["default"].roster.remove(worker(s)),
+    "the worker list does not match the workers": lambda s: s.spaces["default"].roster.remove(
+        worker(s)
+    ),
     "the listing does not match the tasks": lambda s: s.spaces["default"].listing.remove(
         task(s, "waits")
     ),
@@ -147,10 +149,10 @@ FAULTS = {
     "waits is pending, but its end time is 1": lambda s: give_run(s, finished_at_ms=1),
     "waits is pending, but its retry time is 1": lambda s: give_run(s, retry_at_ms=1),
     "waits has token 99, the newest is 3": lambda s: give_run(s, lease_token=99),
-    "runs is processing, but has a late token": lambda s: setattr(
+    "runs is processing, but still accepts a lost worker's token": lambda s: setattr(
         task(s, "runs").run, "late_token", 3
     ),
-    "late token 2 is not its newest": lambda s: give_run(s, late_token=2),
+    "late_token 2 is not its newest": lambda s: give_run(s, late_token=2),
     "4 lost workers": lambda s: give_run(s, killed=4),
     "waits is pending after 16 failed starts": lambda s: give_run(s, unstarted_by=(1,) * 16),
     "1 attempts, but 0 deliveries": lambda s: give_run(s, attempts=1),
@@ -173,15 +175,15 @@ FAULTS = {
         QueuePartition(("default", "y", ()), is_paused=False)
     ),
     "waits is in 0 sub-queues": lambda s: sub_queue(s).tasks.remove(sub_queue(s).tasks.first),
-    "waits has place 99, ": lambda s: setattr(task(s, "waits"), "turn", turn_of(99, 4)),
-    "two pending tasks have the same turn": lambda s: setattr(
+    "waits has arrival number 99, ": lambda s: setattr(task(s, "waits"), "turn", turn_of(99, 4)),
+    "two pending tasks have the same sort key": lambda s: setattr(
         task(s, "waits"), "turn", task(s, "unserved").turn
     ),
-    "its heads do not match its sub-queues": lambda s: sub_queue(s).partition.heads.remove(
+    "its heads list does not match its sub-queues": lambda s: sub_queue(s).partition.heads.remove(
         sub_queue(s)
     ),
-    "is not sorted by turn": lambda s: setattr(task(s, "waits"), "turn", 0),
-    "its turn differs from its first task's": lambda s: setattr(sub_queue(s), "turn", 5),
+    "is not sorted by Task.turn": lambda s: setattr(task(s, "waits"), "turn", 0),
+    "its sort key differs from its first task's": lambda s: setattr(sub_queue(s), "turn", 5),
     "waits is in the sub-queue of another type": lambda s: setattr(
         task(s, "waits"), "kind", task(s, "unserved").kind
     ),
@@ -191,19 +193,19 @@ FAULTS = {
     "is failed, but in a sub-queue": lambda s: setattr(
         task(s, "waits"), "status", TaskStatus.FAILED
     ),
-    "is draining: exactly the active workers": lambda s: setattr(
+    "is draining, but a worker must be in a worker group": lambda s: setattr(
         worker(s), "status", WorkerStatus.DRAINING
     ),
-    "w has seat None, expected (": lambda s: setattr(worker(s), "free_slots", 1),
+    "w has sort key None, expected (": lambda s: setattr(worker(s), "free_slots", 1),
     "has 2 members, expected 1": lambda s: group(s).members.update({77: seated(77)}),
     "w is missing from its worker group": lambda s: group(s).members.clear(),
     "w: is_reserved does not match": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
-    "suspects x of ('default', 'default', ()) are empty": lambda s: s.ready.suspects.update(
+    "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(
         {SubQueue(sub_queue(s).partition, "x", sub_queue(s).home): None}
     ),
-    "suspects t of ('default', 'default', ()) wait, but worker w is free": keep_a_suspect_waiting,
+    "suspects of type t wait, but worker w is free": keep_a_suspect_waiting,
     "wrong list of available members": lambda s: group(s).available.add(seated(77)),
     "has the wrong queue partitions": lambda s: group(s).partitions.clear(),
     "is missing from a queue partition": lambda s: group(s).partitions[0].groups.clear(),

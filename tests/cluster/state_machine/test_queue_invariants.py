@@ -58,7 +58,7 @@ def unlist(state):
 
 
 FAULTS = {
-    "the queues differ from those that have tasks or are paused": lambda s: queues(s).open("empty"),
+    "the queues differ from those that have tasks": lambda s: queues(s).open("empty"),
     "the queues are not sorted by name": unlist,
     "default: 2 queues counted as paused, 1 found": lambda s: setattr(queues(s), "paused", 2),
     "queue other is stored under the name default": lambda s: setattr(queue(s), "name", "other"),
@@ -69,10 +69,10 @@ FAULTS = {
     "its per-priority lists do not match its pending tasks": lambda s: (
         queue(s).level(4).remove(task(s, "first"))
     ),
-    "the level of priority 4 has wrong tasks or order": lambda s: setattr(
+    "the list for priority 4 is unsorted or has wrong tasks": lambda s: setattr(
         task(s, "first"), "turn", task(s, "second").turn + 1
     ),
-    "the level of priority 9 has wrong tasks or order": lambda s: queue(s).pending.update(
+    "the list for priority 9 is unsorted or has wrong tasks": lambda s: queue(s).pending.update(
         {9: queue(s).pending.pop(4)}
     ),
     "is_paused differs from its queue": lambda s: s.ready.set_paused(
@@ -101,7 +101,7 @@ FAULTS = {
     "the key of task second is missing from the index": lambda s: s.keys._by_slot.__delitem__(
         list(s.keys)[1].slot
     ),
-    "the keys are not sorted by end time": lambda s: s.keys.in_order.reverse(),
+    "the idempotency keys are not sorted by expiry time": lambda s: s.keys.in_order.reverse(),
 }
 
 

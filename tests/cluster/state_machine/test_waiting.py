@@ -5,7 +5,7 @@ from quorate.cluster.state_machine.queries import Count
 from quorate.cluster.state_machine.queue_commands import PauseQueue
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
-NO_SLOT = "no worker that serves it has a free slot"
+NO_SLOT = "no worker that can run this task has a free slot"
 
 
 def waiting(driver, task_id):
@@ -91,7 +91,7 @@ def test_a_task_whose_workers_are_out_of_reach_says_so(driver):
 
     assert waiting(driver, "a") == (
         "slot",
-        "the leader cannot reach the nodes of the workers that serve it",
+        "the leader cannot reach any node with a worker for this task",
     )
 
 

@@ -93,29 +93,29 @@ FAULTS = {
     "a task that waits for the key 'k' is not pending": run_behind_its_key,
     "has a copy of the default settings": copy_the_defaults,
     "in use, which is wrong": change(gate, "used", 7),
-    "is kept although nobody needs it": keep_a_gate,
+    "is stored although no task or timer needs it": keep_a_gate,
     "running tasks use unknown gates": forget_the_gates_of_a_limit,
     "the timers of gates do not match": change(gate, "timer", (1, ("x", "", "", ""))),
     "a waiter counts 7 closed gates": change(limited, "closed_gates", 7),
     "counts 7 blocked waiters": change(gate, "blocked_waiters", 7),
     "has the wrong open/closed state": change(gate, "concurrency", 9),
-    "has a waiter that does not need it": change(limited, "gates", ()),
+    "lists a waiter whose gates do not include it": change(limited, "gates", ()),
     "queue.tenants is None": change(queue, "tenants", None),
     "tenant acme is not registered": change(
         lambda state: limited(state).lanes["acme"], "share", None
     ),
     "its tenants do not match": lambda state: queue(state).tenants.by_name.popitem(),
-    "the unfinished unique tasks": lambda state: state.unique_tasks.unfinished.clear(),
+    "the index of unfinished unique": lambda state: state.unique_tasks.unfinished.clear(),
     "the list of recent submissions": lambda state: state.unique_tasks.recent.clear(),
     "queues counted with settings": change(
         lambda state: state.spaces["default"].queues, "with_settings", 7
     ),
     "counts 7 sub-queues": change(lambda state: limited(state).partition, "count", 7),
     "under the wrong limits": change(limited, "limits", ()),
-    "its heads do not match its lanes": lambda state: (
+    "its heads list does not match its lanes": lambda state: (
         limited(state).lanes["acme"].__setattr__("turn", 5)
     ),
-    "its turn differs from that of its first lane": change(limited, "turn", 5),
+    "its sort key differs from that of its first lane": change(limited, "turn", 5),
     "lane None is stored under acme": change(
         lambda state: limited(state).lanes["acme"], "tenant", None
     ),
