@@ -20,10 +20,10 @@ from quorate.chaos.lab.undo_journal import Journal, state_directory
 from quorate.chaos.targets import compose, leftovers
 from quorate.chaos.targets.addresses import free_address, free_subnet
 from quorate.chaos.targets.compose import Compose, Plan
-from quorate.chaos.targets.docker_network import Impairing, NetworkLinks, ends
+from quorate.chaos.targets.docker_network import NetworkLinks, ends
 from quorate.chaos.targets.engine import Engine, State
 from quorate.chaos.targets.leftovers import KILLED, LINKS, PAUSED, UNPLUGGED, WORKER
-from quorate.chaos.targets.target import Kind, NetworkLink, Unsupported
+from quorate.chaos.targets.target import Impairing, Kind, NetworkLink, Unsupported
 from quorate.gateway.client.client import Client
 from quorate.node.config import free_ports
 from quorate.node.local.cluster import wait_until

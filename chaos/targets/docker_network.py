@@ -1,8 +1,7 @@
-"""Faults on the network links between nodes.
+"""Partitions and other faults on the network links between Docker containers.
 
-`Impairing` is the base class of both targets. It turns each network fault into a change of a link's
-`Condition` (cut, reset, delay, rate or loss). `NetworkLinks` applies these conditions to
-containers, and counts the packets that they stop.
+`NetworkLinks` applies each link's `Condition` (cut, reset, delay, rate or loss), and counts the
+packets that are stopped.
 
 A container's firewall rules belong to its network namespace, and its packet queues belong to a
 network interface. Rules and queues are lost when the container restarts or is reconnected, and must
@@ -12,7 +11,6 @@ then be set again.
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -166,26 +164,3 @@ def _is_up(state: State) -> bool:
 def ends(links: Iterable[NetworkLink]) -> set[str]:
     """Return the nodes at either end of the links."""
     return {node for link in links for node in link}
-
-
-class Impairing(ABC):
-    """A base class that implements the network faults of `target.Target` by calling `_set`."""
-
-    async def cut(self, links: Iterable[NetworkLink]) -> None:
-        await self._set(links, is_cut=True)
-
-    async def reset(self, links: Iterable[NetworkLink]) -> None:
-        await self._set(links, is_reset=True)
-
-    async def slow(self, links: Iterable[NetworkLink], delay_seconds: float) -> None:
-        await self._set(links, delay_seconds=delay_seconds)
-
-    async def throttle(self, links: Iterable[NetworkLink], bytes_per_second: float) -> None:
-        await self._set(links, bytes_per_second=bytes_per_second)
-
-    async def lose(self, links: Iterable[NetworkLink], share: float) -> None:
-        await self._set(links, loss=share)
-
-    @abstractmethod
-    async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
-        """Apply *changes* to the `target.Condition` of these links."""

@@ -19,8 +19,7 @@ from pathlib import Path
 from quorate.chaos.lab import disk_corruption, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, Left
-from quorate.chaos.targets.docker_network import Impairing
-from quorate.chaos.targets.target import WELL, Condition, Kind, NetworkLink, Unsupported
+from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
 from quorate.node.local.cluster import STOP_TIMEOUT_SECONDS, Listener, LocalCluster, LocalSettings
 
 SCRATCH = "quorate-"  # Prefix of our temporary data directories.

@@ -7,6 +7,7 @@ that it was really injected.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import permutations, product
@@ -205,3 +206,26 @@ def ring_of_majorities(nodes: Iterable[str]) -> tuple[NetworkLink, ...]:
         for (i, one), (j, other) in permutations(enumerate(names), 2)
         if min((i - j) % count, (j - i) % count) > 1 or (count == 3 and (j - i) % count == 2)
     )
+
+
+class Impairing(ABC):
+    """A base class that implements the network faults of `Target` by calling `_set`."""
+
+    async def cut(self, links: Iterable[NetworkLink]) -> None:
+        await self._set(links, is_cut=True)
+
+    async def reset(self, links: Iterable[NetworkLink]) -> None:
+        await self._set(links, is_reset=True)
+
+    async def slow(self, links: Iterable[NetworkLink], delay_seconds: float) -> None:
+        await self._set(links, delay_seconds=delay_seconds)
+
+    async def throttle(self, links: Iterable[NetworkLink], bytes_per_second: float) -> None:
+        await self._set(links, bytes_per_second=bytes_per_second)
+
+    async def lose(self, links: Iterable[NetworkLink], share: float) -> None:
+        await self._set(links, loss=share)
+
+    @abstractmethod
+    async def _set(self, links: Iterable[NetworkLink], **changes: object) -> None:
+        """Apply *changes* to the `Condition` of these links."""
