@@ -30,7 +30,7 @@ class Committed(Generic[R]):
 
 @dataclass(frozen=True, slots=True)
 class Answered(Generic[A]):
-    """The answer to a query, and the log index and term of the state that it was read from."""
+    """A query's answer, the log index of the state that was read, and the node's current term."""
 
     value: A
     index: int

@@ -1,6 +1,6 @@
 """Process runtime: the event loop (uvloop if installed) and garbage collection.
 
-A full garbage collection visits every object. With a million tasks that blocks the event loop for
+A full garbage collection visits every object. With a million tasks, it blocks the event loop for
 more than a second. Task records have no reference cycles, so reference counting frees them. A node
 therefore runs the collector from a timer, on new objects only, and freezes those that survive
 (`gc.freeze`), so that it never visits them again. The timer also runs while a node loads its state,

@@ -45,9 +45,9 @@ def worker_runs(
 def _without_delays(arrivals: list[tuple[float, Event]]) -> list[tuple[float, Event]]:
     """Replace the arrival time of each event with an estimate of when it happened.
 
-    Events arrive late if their node was cut off. But each event carries the cluster's time, which
-    within one Raft term differs from the experiment's clock by a constant offset. This offset is
-    estimated from the event of that term that arrived with the least delay.
+    Events arrive late if their node was cut off. But each event carries the cluster's time. During
+    one Raft term, the offset between that time and the experiment's clock is constant. The offset
+    is estimated from the term's event that arrived with the least delay.
     """
     offsets: dict[int, float] = {}
     for at, event in arrivals:

@@ -131,7 +131,7 @@ class Engine(Replicator):
         """Apply committed, durable entries for up to `APPLY_SECONDS`. Return True if more remain.
 
         If applying an entry raises an exception, the exception propagates and the entry is not
-        retried. pysyncobj would hang or apply it twice (defects D6, D7).
+        retried. pysyncobj would hang or apply it twice (defect D7).
         """
         log, applied = self.log, self.applied_index
         until = self.certain_index
@@ -159,7 +159,7 @@ class Engine(Replicator):
     # Outgoing messages.
 
     def dispatch(self, peer: str, message: Message, *, is_urgent: bool = False) -> bool:
-        """Add this node's term to *message* and send it. pysyncobj would omit it (defect D13)."""
+        """Send *message* with this node's term added. pysyncobj omits the term (defect D13)."""
         message["from_term"] = self.term
         if message["type"] == "request_vote":
             message["forced"] = self._is_forced

@@ -77,8 +77,8 @@ class AppliedWaiters:
             self._waiting = still
 
 
-# The limit for unanswered requests from one peer. One request covers all reads that are waiting on
-# that peer.
+# The limit for unanswered requests from all peers together. One request covers all reads that are
+# waiting on one peer.
 PEER_REQUESTS_MAX = 20_000
 
 
@@ -140,7 +140,7 @@ class ReadIndex:
             case ["read", int(request)]:
                 if sum(type(reader) is _Peer for reader in self._waiting) >= PEER_REQUESTS_MAX:
                     raise Overloaded(
-                        f"{peer} already has {PEER_REQUESTS_MAX} unanswered read requests"
+                        f"{PEER_REQUESTS_MAX} read requests of other nodes are still unanswered"
                     )
                 self._add(_Peer(peer, request))
             case ["read_at", int(request), int(index)]:

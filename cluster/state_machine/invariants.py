@@ -177,7 +177,7 @@ def _members(state: State) -> Iterator[str]:
         if group is not None and group.members.get(worker.number) is not worker:
             yield f"worker {worker.id} is missing from its worker group"
         if (worker.number in state.groups.reserved) != worker.is_reserved:
-            yield f"worker {worker.id}: is_reserved does not match the reserved workers"
+            yield f"worker {worker.id}: the flag is_reserved and the set groups.reserved disagree"
 
 
 def _suspects(state: State) -> Iterator[str]:
@@ -204,7 +204,10 @@ def _suspects(state: State) -> Iterator[str]:
             free = suspects.free_worker(state, suspects.groups_of(sub_queue))
             if free is not None:
                 key = sub_queue.partition.key
-                yield f"{key}: suspects of type {sub_queue.type} wait, but worker {free.id} is free"
+                yield (
+                    f"{key}: tasks of type {sub_queue.type} that may have crashed a worker are "
+                    f"waiting, but worker {free.id} is free"
+                )
 
 
 def _holds(worker: Worker, task: Task | None, token: int) -> bool:

@@ -129,7 +129,8 @@ class Mesh:
         """Accept known peers, and unknown nodes that belong to the same cluster.
 
         Raises:
-            WireError: the node is unknown, or belongs to another cluster.
+            WireError: the node belongs to another cluster, or it is unknown and does not name this
+                cluster.
         """
         peer, theirs, ours = greeting.node_id, greeting.cluster_id, self.cluster_id
         if theirs and ours and theirs != ours:
@@ -234,8 +235,8 @@ class Mesh:
     async def _keep_dialling(self, peer: str) -> None:
         is_lower = self._greeting.node_id < peer
         pause = REDIAL_SECONDS if is_lower else PATIENCE_SECONDS
-        # Even the node with the higher id dials soon after startup, because its address may have
-        # changed and the peer may still be dialling the old one.
+        # Usually the node with the lower id dials. But a restart may change a node's address,
+        # so the node with the higher id also dials soon after it has started.
         await asyncio.sleep(0 if is_lower else pause / 2)
         while True:
             while peer in self.connections:

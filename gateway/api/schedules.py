@@ -128,8 +128,8 @@ def _known(name: str, view: ScheduleView | None, headers: dict[str, str]) -> Sch
 def _in_known_encoding(command: PutSchedule, known: ScheduleView) -> PutSchedule:
     """Return *command*, with the stored schedule's payload if both decode to the same data.
 
-    The state machine compares bytes, so it would otherwise see a change if the same data was sent
-    once as JSON and once as msgpack.
+    The state machine compares payloads as bytes. Without this step, the same data would look like a
+    change when it is sent first as JSON and then as msgpack.
     """
     new, old = command.definition, known.definition
     if new.payload == old.payload or not is_same(

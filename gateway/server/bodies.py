@@ -139,8 +139,8 @@ class Arriving:
     def dropped(self, size: int) -> None:
         """Subtract *size* bytes.
 
-        The count stops at zero, because some bytes of control frames may have been subtracted
-        before.
+        The count never goes below zero: *size* may include bytes of control frames that were
+        already subtracted.
         """
         self.size = max(0, self.size - size)
         if self.bytes_held:

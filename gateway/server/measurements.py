@@ -30,7 +30,7 @@ class Measures:
         self.requests[_known(method), route, status].add(seconds)
 
     def problem(self, code: str) -> None:
-        """Record an error response, over HTTP or `/connect`."""
+        """Count an error response that was sent over HTTP or a WebSocket."""
         self.problems[code] += 1
 
     async def feel_lag(self) -> None:

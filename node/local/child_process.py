@@ -155,8 +155,8 @@ class Child:
         *program* replaces `quorate`. It is a module name, followed by any leading arguments.
         """
         announcements = Announcements()
-        # Create the pipe here. With a pipe of its own, asyncio would not report the child's exit
-        # until that pipe is closed.
+        # Create the pipe here. If asyncio created it, asyncio would not report the child's exit
+        # until the pipe was closed.
         output, write_end = os.pipe()
         try:
             process = await asyncio.create_subprocess_exec(

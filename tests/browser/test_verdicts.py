@@ -149,7 +149,7 @@ def test_a_stuck_queue_is_paused_or_has_no_worker(tab: Page) -> None:
     ("reason", "detail", "advice"),
     [
         ("limit:openai", "it takes 1 of the limit openai: 1 of 1 are in use", "raise the limit."),
-        ("slot", "no worker that serves it has a free slot", "Start more workers."),
+        ("slot", "no worker that can run this task has a free slot", "Start more workers."),
     ],
 )
 def test_a_queue_that_waits_for_long_says_for_what(

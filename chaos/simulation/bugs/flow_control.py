@@ -17,22 +17,26 @@ from quorate.cluster.state_machine.tasks import outcomes, transitions
 PROFILE = "limited"
 
 
-@planted("limits-exceeded", "no more tasks run than a limit allows", profile=PROFILE)
+@planted("limits-exceeded", removes="no more tasks run than a limit allows", profile=PROFILE)
 def _limits_exceeded(stack: ExitStack) -> None:
     replace(stack, Gate, "has_room", constant(True))
 
 
-@planted("rates-exceeded", "no more tasks start than a rate allows", profile=PROFILE)
+@planted("rates-exceeded", removes="no more tasks start than a rate allows", profile=PROFILE)
 def _rates_exceeded(stack: ExitStack) -> None:
     replace(stack, Gate, "opens_ms", constant(0))
 
 
-@planted("places-not-given-back", "a task that has ended uses no units of a limit", profile=PROFILE)
+@planted(
+    "places-not-given-back",
+    removes="a task that has ended uses no units of a limit",
+    profile=PROFILE,
+)
 def _places_not_given_back(stack: ExitStack) -> None:
     replace(stack, usage, "give", constant(None))
 
 
-@planted("keys-shared", "tasks with the same key run one at a time", profile=PROFILE)
+@planted("keys-shared", removes="tasks with the same key run one at a time", profile=PROFILE)
 def _keys_shared(stack: ExitStack) -> None:
     """Let the next task with the same key start while an earlier task waits for its retry."""
 
@@ -47,21 +51,21 @@ def _keys_shared(stack: ExitStack) -> None:
     replace(stack, outcomes, "_retry_after", make)
 
 
-@planted("keys-out-of-order", "tasks with the same key run in order", profile=PROFILE)
+@planted("keys-out-of-order", removes="tasks with the same key run in order", profile=PROFILE)
 def _keys_out_of_order(stack: ExitStack) -> None:
     replace(stack, keys, "_place", lambda original: lambda task: -original(task))
 
 
-@planted("tenants-flooded", "the tenants of a queue take turns", profile=PROFILE)
+@planted("tenants-flooded", removes="the tenants of a queue take turns", profile=PROFILE)
 def _tenants_flooded(stack: ExitStack) -> None:
     replace(stack, Tenant, "set", lambda original: lambda self, *_counters: original(self, 0, 0))
 
 
-@planted("unique-tasks-repeated", "a unique task is submitted once", profile=PROFILE)
+@planted("unique-tasks-repeated", removes="a unique task is submitted once", profile=PROFILE)
 def _unique_tasks_repeated(stack: ExitStack) -> None:
     replace(stack, UniqueTasks, "find", constant(None))
 
 
-@planted("limits-lost-in-snapshots", "a snapshot holds the limits", profile=PROFILE)
+@planted("limits-lost-in-snapshots", removes="a snapshot holds the limits", profile=PROFILE)
 def _limits_lost_in_snapshots(stack: ExitStack) -> None:
     replace(stack, flow_control, "load_limits", constant(None))

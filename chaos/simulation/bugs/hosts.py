@@ -17,7 +17,7 @@ PROFILE = "wrong-clocks"
 
 @planted(
     "leaders-own-clock",
-    "one node's wrong clock does not change the cluster's wall time",
+    removes="one node's wrong clock does not change the cluster's wall time",
     profile=PROFILE,
 )
 def _leaders_own_clock(stack: ExitStack) -> None:
@@ -32,7 +32,9 @@ def _leaders_own_clock(stack: ExitStack) -> None:
 
 
 @planted(
-    "outages-not-counted", "a task's delay keeps running while there is no leader", profile=PROFILE
+    "outages-not-counted",
+    removes="a task's delay keeps running while there is no leader",
+    profile=PROFILE,
 )
 def _outages_not_counted(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "follow", constant(False))
@@ -40,7 +42,7 @@ def _outages_not_counted(stack: ExitStack) -> None:
 
 @planted(
     "dates-not-corrected",
-    "the cluster's date follows the clocks of a majority of the nodes",
+    removes="the cluster's date follows the clocks of a majority of the nodes",
     profile=PROFILE,
 )
 def _dates_not_corrected(stack: ExitStack) -> None:
@@ -52,7 +54,7 @@ _PROFILE = "older-copies"
 
 @planted(
     "older-copy-votes",
-    "a node restored from an older copy votes as if it still had the entries that it lost",
+    removes="a node restored from an older copy votes as if it still had the entries that it lost",
     profile=_PROFILE,
 )
 def _older_copy_votes(stack: ExitStack) -> None:
@@ -61,7 +63,7 @@ def _older_copy_votes(stack: ExitStack) -> None:
 
 @planted(
     "start-unheard",
-    "before it votes, a node asks its peers whether its disk is out of date",
+    removes="before it votes, a node asks its peers whether its disk is out of date",
     profile=_PROFILE,
 )
 def _start_unheard(stack: ExitStack) -> None:
@@ -74,7 +76,9 @@ def _start_unheard(stack: ExitStack) -> None:
     replace(stack, DiskExchange, "start", make)
 
 
-@planted("slowest-unawaited", "nodes that start together wait for each other", profile=_PROFILE)
+@planted(
+    "slowest-unawaited", removes="nodes that start together wait for each other", profile=_PROFILE
+)
 def _slowest_unawaited(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def heard(self: DiskExchange, peer: str, *, is_starting: bool) -> None:  # noqa: ARG001
@@ -87,7 +91,7 @@ def _slowest_unawaited(stack: ExitStack) -> None:
 
 @planted(
     "starts-uncounted",
-    "a node notices if its disk is a copy from before its previous start",
+    removes="a node notices if its disk is a copy from before its previous start",
     profile=_PROFILE,
 )
 def _starts_uncounted(stack: ExitStack) -> None:
@@ -96,7 +100,7 @@ def _starts_uncounted(stack: ExitStack) -> None:
 
 @planted(
     "copy-displaces",
-    "a running node keeps its connections when a copy of it starts",
+    removes="a running node keeps its connections when a copy of it starts",
     profile=_PROFILE,
 )
 def _copy_displaces(stack: ExitStack) -> None:

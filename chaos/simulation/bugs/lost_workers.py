@@ -17,7 +17,7 @@ PROFILE = "deadly-tasks"
 
 @planted(
     "leases-cut-short",
-    "a task is not taken from its worker before a full lease period has passed",
+    removes="a task is not taken from its worker before a full lease period has passed",
     profile=PROFILE,
 )
 def _leases_cut_short(stack: ExitStack) -> None:
@@ -26,7 +26,7 @@ def _leases_cut_short(stack: ExitStack) -> None:
 
 @planted(
     "dead-workers-served",
-    "a worker that has been silent for a full lease period gets no new tasks",
+    removes="a worker that has been silent for a full lease period gets no new tasks",
     profile=PROFILE,
 )
 def _dead_workers_served(stack: ExitStack) -> None:
@@ -43,7 +43,7 @@ def _dead_workers_served(stack: ExitStack) -> None:
 
 @planted(
     "deaths-charged-to-all",
-    "a task is blamed for a lost worker only if it ran alone",
+    removes="a task is blamed for a lost worker only if it ran alone",
     profile=PROFILE,
 )
 def _deaths_charged_to_all(stack: ExitStack) -> None:
@@ -57,11 +57,17 @@ def _deaths_charged_to_all(stack: ExitStack) -> None:
     replace(stack, suspects, "charge", lambda _original: charge)
 
 
-@planted("suspects-in-company", "a task that may have killed a worker runs alone", profile=PROFILE)
+@planted(
+    "suspects-in-company",
+    removes="a task that may have killed a worker runs alone",
+    profile=PROFILE,
+)
 def _suspects_in_company(stack: ExitStack) -> None:
     replace(stack, WorkerGroups, "reserve", constant(None))
 
 
-@planted("deadly-tasks-for-ever", "a task that kills its workers finally fails", profile=PROFILE)
+@planted(
+    "deadly-tasks-for-ever", removes="a task that kills its workers finally fails", profile=PROFILE
+)
 def _deadly_tasks_for_ever(stack: ExitStack) -> None:
     replace(stack, suspects, "DELIVERIES_KILLED_MAX", lambda maximum: 100 * maximum)

@@ -24,7 +24,9 @@ PROFILE = "steered"
 _REACH = 3  # With the planted bug, a purge stops after this many tasks.
 
 
-@planted("silent-nodes-served", "the workers of a silent node get no new tasks", profile=PROFILE)
+@planted(
+    "silent-nodes-served", removes="the workers of a silent node get no new tasks", profile=PROFILE
+)
 def _silent_nodes_served(stack: ExitStack) -> None:
     def least_loaded(sub_queue: SubQueue) -> Worker | None:
         workers = [
@@ -38,7 +40,9 @@ def _silent_nodes_served(stack: ExitStack) -> None:
 
 
 @planted(
-    "silence-for-ever", "when a silent node is back, its workers get tasks again", profile=PROFILE
+    "silence-for-ever",
+    removes="when a silent node is back, its workers get tasks again",
+    profile=PROFILE,
 )
 def _silence_for_ever(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
@@ -51,12 +55,14 @@ def _silence_for_ever(stack: ExitStack) -> None:
     replace(stack, Maintenance, "_suspension", make)
 
 
-@planted("paused-queues-served", "tasks of a paused queue are not delivered", profile=PROFILE)
+@planted(
+    "paused-queues-served", removes="tasks of a paused queue are not delivered", profile=PROFILE
+)
 def _paused_queues_served(stack: ExitStack) -> None:
     replace(stack, ready_tasks.Ready, "set_paused", constant(None))
 
 
-@planted("draining-workers-served", "a draining worker gets no new tasks", profile=PROFILE)
+@planted("draining-workers-served", removes="a draining worker gets no new tasks", profile=PROFILE)
 def _draining_workers_served(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def drain(state: State, command: commands.Drain) -> Any:
@@ -70,12 +76,14 @@ def _draining_workers_served(stack: ExitStack) -> None:
     replace_command(stack, commands.Drain, make)
 
 
-@planted("purge-takes-what-runs", "a purge leaves running tasks alone", profile=PROFILE)
+@planted("purge-takes-what-runs", removes="a purge leaves running tasks alone", profile=PROFILE)
 def _purge_takes_what_runs(stack: ExitStack) -> None:
     replace(stack, bulk_operations, "_WAITING", lambda waiting: (*waiting, TaskStatus.PROCESSING))
 
 
-@planted("purge-loses-interest", "a bulk operation covers every task it selects", profile=PROFILE)
+@planted(
+    "purge-loses-interest", removes="a bulk operation covers every task it selects", profile=PROFILE
+)
 def _purge_loses_interest(stack: ExitStack) -> None:
     def make(scans: Any) -> Any:
         purge = scans[OperationKind.PURGE]
@@ -88,18 +96,22 @@ def _purge_loses_interest(stack: ExitStack) -> None:
     replace(stack, bulk_operations, "_SCANS", make)
 
 
-@planted("keys-not-remembered", "requests with one idempotency key get one task", profile=PROFILE)
+@planted(
+    "keys-not-remembered", removes="requests with one idempotency key get one task", profile=PROFILE
+)
 def _keys_not_remembered(stack: ExitStack) -> None:
     replace(stack, submissions, "_remember", constant(None))
 
 
-@planted("keys-lost-in-snapshots", "a snapshot holds the idempotency keys", profile=PROFILE)
+@planted("keys-lost-in-snapshots", removes="a snapshot holds the idempotency keys", profile=PROFILE)
 def _keys_lost_in_snapshots(stack: ExitStack) -> None:
     replace(stack, reader.Loader, "_keys", constant(None))
 
 
 @planted(
-    "options-in-the-comparison", "resubmitting the same body returns the same task", profile=PROFILE
+    "options-in-the-comparison",
+    removes="resubmitting the same body returns the same task",
+    profile=PROFILE,
 )
 def _options_in_the_comparison(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -109,7 +121,9 @@ def _options_in_the_comparison(stack: ExitStack) -> None:
 
 
 @planted(
-    "options-over-what-was-given", "an option set at submission takes precedence", profile=PROFILE
+    "options-over-what-was-given",
+    removes="an option set at submission takes precedence",
+    profile=PROFILE,
 )
 def _options_over_what_was_given(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
@@ -121,12 +135,16 @@ def _options_over_what_was_given(stack: ExitStack) -> None:
     replace(stack, type_options, "_with_options", make)
 
 
-@planted("options-lost-in-snapshots", "a snapshot holds the options of types", profile=PROFILE)
+@planted(
+    "options-lost-in-snapshots", removes="a snapshot holds the options of types", profile=PROFILE
+)
 def _options_lost_in_snapshots(stack: ExitStack) -> None:
     replace(stack, reader.Loader, "_type_options", constant(None))
 
 
-@planted("unstarted-is-an-attempt", "a run that never started is not an attempt", profile=PROFILE)
+@planted(
+    "unstarted-is-an-attempt", removes="a run that never started is not an attempt", profile=PROFILE
+)
 def _unstarted_is_an_attempt(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
         def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | None) -> None:

@@ -16,7 +16,9 @@ from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.raft.segments import Replay
 
 
-@planted("forget-votes", "D14: a vote is durable before it is sent", profile="reborn-voters")
+@planted(
+    "forget-votes", removes="D14: a vote is durable before it is sent", profile="reborn-voters"
+)
 def _forget_votes(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def set_current_term(self: Log, term: int, voted_for: str | None) -> None:
@@ -29,7 +31,9 @@ def _forget_votes(stack: ExitStack) -> None:
     replace(stack, Log, "setCurrentTerm", make)
 
 
-@planted("send-before-sync", "a message is sent only after the state that it reports is durable")
+@planted(
+    "send-before-sync", removes="a message is sent only after the state that it reports is durable"
+)
 def _send_before_sync(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def flush(self: Driver) -> None:
@@ -44,28 +48,34 @@ def _send_before_sync(stack: ExitStack) -> None:
 
 @planted(
     "send-ahead-alone",
-    "a leader that is a majority by itself syncs entries before it sends them",
+    removes="a leader that is a majority by itself syncs entries before it sends them",
     profile="outrun",
 )
 def _send_ahead_alone(stack: ExitStack) -> None:
     replace(stack, Engine, "may_send_ahead", lambda _original: property(lambda e: e.is_leader))
 
 
-@planted("skip-the-fsync", "D14: a batch of writes counts as durable only after it is synced")
+@planted(
+    "skip-the-fsync", removes="D14: a batch of writes counts as durable only after it is synced"
+)
 def _skip_the_fsync(stack: ExitStack) -> None:
     replace(stack, Disk, "sync", constant(None))
 
 
 @planted(
     "apply-beyond-durable",
-    "an entry is applied only after it is on the local disk",
+    removes="an entry is applied only after it is on the local disk",
     profile="alone",
 )
 def _apply_beyond_durable(stack: ExitStack) -> None:
     replace(stack, Engine, "certain_index", lambda _original: property(lambda e: e.commit_index))
 
 
-@planted("truncate-without-conflict", "D2: only a conflict truncates the log", profile="late-words")
+@planted(
+    "truncate-without-conflict",
+    removes="D2: only a conflict truncates the log",
+    profile="late-words",
+)
 def _truncate_without_conflict(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
         def strip(self: Engine, message: dict[str, Any]) -> None:
@@ -80,7 +90,7 @@ def _truncate_without_conflict(stack: ExitStack) -> None:
 
 @planted(
     "commit-beyond-vouched",
-    "D2: a follower commits only entries that it knows to match the leader's log",
+    removes="D2: a follower commits only entries that it knows to match the leader's log",
     profile="short-logs",
 )
 def _commit_beyond_vouched(stack: ExitStack) -> None:
@@ -97,7 +107,7 @@ def _commit_beyond_vouched(stack: ExitStack) -> None:
 
 @planted(
     "acks-of-another-term",
-    "D13: an acknowledgement counts only in its own term",
+    removes="D13: an acknowledgement counts only in its own term",
     profile="late-words",
 )
 def _acks_of_another_term(stack: ExitStack) -> None:
@@ -111,7 +121,9 @@ def _acks_of_another_term(stack: ExitStack) -> None:
     replace_entry(stack, _RULES, "next_node_idx", make)
 
 
-@planted("votes-of-another-term", "D13: a vote counts only in its own term", profile="late-words")
+@planted(
+    "votes-of-another-term", removes="D13: a vote counts only in its own term", profile="late-words"
+)
 def _votes_of_another_term(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def rule(self: Engine, peer: str, message: dict[str, Any]) -> bool:
@@ -123,7 +135,10 @@ def _votes_of_another_term(stack: ExitStack) -> None:
     replace_entry(stack, _RULES, "response_vote", make)
 
 
-@planted("vote-for-anyone", "a node does not vote for a candidate with an older log (Raft, §5.4.1)")
+@planted(
+    "vote-for-anyone",
+    removes="a node does not vote for a candidate with an older log (Raft, §5.4.1)",
+)
 def _vote_for_anyone(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def rule(self: Engine, peer: str, message: dict[str, Any]) -> bool:
@@ -138,7 +153,7 @@ def _vote_for_anyone(stack: ExitStack) -> None:
 
 @planted(
     "commit-of-an-earlier-term",
-    "a leader counts replicas only for entries of its own term (Raft, §5.4.2)",
+    removes="a leader counts replicas only for entries of its own term (Raft, §5.4.2)",
     profile="figure-eight",
 )
 def _commit_of_an_earlier_term(stack: ExitStack) -> None:
@@ -157,7 +172,7 @@ def _commit_of_an_earlier_term(stack: ExitStack) -> None:
 
 @planted(
     "stale-terms-unanswered",
-    "D12: a message of an old term is answered with the current term",
+    removes="D12: a message of an old term is answered with the current term",
     profile="estranged-heirs",
 )
 def _stale_terms_unanswered(stack: ExitStack) -> None:
@@ -166,7 +181,7 @@ def _stale_terms_unanswered(stack: ExitStack) -> None:
 
 @planted(
     "one-step-backtracking",
-    "D11: after a mismatch the leader resends at once, from the last entry that can match",
+    removes="D11: after a mismatch the leader resends at once, from the last entry that can match",
     profile="long-tails",
 )
 def _one_step_backtracking(stack: ExitStack) -> None:
@@ -189,7 +204,7 @@ def _one_step_backtracking(stack: ExitStack) -> None:
 
 @planted(
     "leader-never-falls-back",
-    "a leader without a majority steps down in time",
+    removes="a leader without a majority steps down in time",
     profile="long-tails",
 )
 def _leader_never_falls_back(stack: ExitStack) -> None:
@@ -205,7 +220,7 @@ def _leader_never_falls_back(stack: ExitStack) -> None:
     replace(stack, Engine, "tick", make)
 
 
-@planted("no-pre-vote", "a candidate runs a pre-vote before it raises its term (§9.6)")
+@planted("no-pre-vote", removes="a candidate runs a pre-vote before it raises its term (§9.6)")
 def _no_pre_vote(stack: ExitStack) -> None:
     def mind_the_election(self: Engine) -> None:
         if not self.is_leader and self.election_deadline <= self.clock() and self.is_member:
@@ -215,7 +230,9 @@ def _no_pre_vote(stack: ExitStack) -> None:
 
 
 @planted(
-    "no-stickiness", "a node in contact with a leader grants no votes (§4.2.3)", profile="estranged"
+    "no-stickiness",
+    removes="a node in contact with a leader grants no votes (§4.2.3)",
+    profile="estranged",
 )
 def _no_stickiness(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -226,7 +243,7 @@ def _no_stickiness(stack: ExitStack) -> None:
 
 @planted(
     "wiped-disk-votes",
-    "a member with a new disk must catch up before it votes or counts towards a majority",
+    removes="a member with a new disk must catch up before it votes or counts towards a majority",
 )
 def _wiped_disk_votes(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -240,7 +257,7 @@ def _wiped_disk_votes(stack: ExitStack) -> None:
 
 @planted(
     "snapshot-commits-the-log",
-    "D1: installing a snapshot commits no entries after it",
+    removes="D1: installing a snapshot commits no entries after it",
     profile="short-logs",
 )
 def _snapshot_commits_the_log(stack: ExitStack) -> None:
@@ -261,7 +278,7 @@ def _snapshot_commits_the_log(stack: ExitStack) -> None:
 
 @planted(
     "snapshot-clears-the-log",
-    "D4: log entries that extend an installed snapshot are kept",
+    removes="D4: log entries that extend an installed snapshot are kept",
     profile="short-logs",
 )
 def _snapshot_clears_the_log(stack: ExitStack) -> None:
@@ -277,7 +294,7 @@ def _snapshot_clears_the_log(stack: ExitStack) -> None:
 
 @planted(
     "damage-is-cut",
-    "a complete record with a wrong checksum is damage, not a torn write",
+    removes="a complete record with a wrong checksum is damage, not a torn write",
     profile="bit-rot",
 )
 def _damage_is_cut(stack: ExitStack) -> None:
@@ -293,14 +310,14 @@ def _damage_is_cut(stack: ExitStack) -> None:
     replace(stack, Replay, "_frame_body", make)
 
 
-@planted("tear-is-kept", "a torn record is removed before anything is appended")
+@planted("tear-is-kept", removes="a torn record is removed before anything is appended")
 def _tear_is_kept(stack: ExitStack) -> None:
     replace(stack, segments, "write_file", constant(None))
 
 
 @planted(
     "read-back-is-durable",
-    "log data read at startup is rewritten and synced before it counts as durable",
+    removes="log data read at startup is rewritten and synced before it counts as durable",
     profile="page-cache",
 )
 def _read_back_is_durable(stack: ExitStack) -> None:

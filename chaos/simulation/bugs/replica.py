@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.tasks import leases
 
 @planted(
     "read-without-a-round",
-    "a read waits until a majority has confirmed the leader",
+    removes="a read waits until a majority has confirmed the leader",
     profile="usurped",
 )
 def _read_without_a_round(stack: ExitStack) -> None:
@@ -31,7 +31,7 @@ def _read_without_a_round(stack: ExitStack) -> None:
 
 @planted(
     "read-from-the-round-before",
-    "a read waits for a heartbeat round that began after the read",
+    removes="a read waits for a heartbeat round that began after the read",
     profile="usurped",
 )
 def _read_from_the_round_before(stack: ExitStack) -> None:
@@ -45,13 +45,14 @@ def _read_from_the_round_before(stack: ExitStack) -> None:
 
 
 @planted(
-    "serve-before-the-no-op", "a leader serves only after it has applied an entry of its term (§8)"
+    "serve-before-the-no-op",
+    removes="a leader serves only after it has applied an entry of its term (§8)",
 )
 def _serve_before_the_no_op(stack: ExitStack) -> None:
     replace(stack, Engine, "is_serving", lambda _original: property(lambda self: self.is_leader))
 
 
-@planted("read-unapplied", "a read waits until its node has applied the read index")
+@planted("read-unapplied", removes="a read waits until its node has applied the read index")
 def _read_unapplied(stack: ExitStack) -> None:
     async def at_once(self: AppliedWaiters, index: int, deadline: float) -> None:
         """Return without waiting."""
@@ -61,7 +62,7 @@ def _read_unapplied(stack: ExitStack) -> None:
 
 @planted(
     "parcels-of-another-term",
-    "a leader accepts a forwarded proposal only if it is addressed to the leader's current term",
+    removes="a leader accepts a forwarded proposal only if it was sent for the current term",
     profile="late-words",
 )
 def _parcels_of_another_term(stack: ExitStack) -> None:
@@ -74,14 +75,14 @@ def _parcels_of_another_term(stack: ExitStack) -> None:
     replace(stack, Leading, "take", make)
 
 
-@planted("parcels-not-remembered", "a leader accepts forwarded proposals at most once")
+@planted("parcels-not-remembered", removes="a leader accepts forwarded proposals at most once")
 def _parcels_not_remembered(stack: ExitStack) -> None:
     replace(stack, Leading, "_was_taken", constant(False))
 
 
 @planted(
     "refuse-what-was-forgotten",
-    "a node refuses a forwarded proposal only if it is certain that it did not accept it earlier",
+    removes="a node refuses a forwarded proposal only if the node has certainly not accepted it",
     profile="begun-anew",
 )
 def _refuse_what_was_forgotten(stack: ExitStack) -> None:
@@ -90,7 +91,7 @@ def _refuse_what_was_forgotten(stack: ExitStack) -> None:
 
 @planted(
     "parcels-sent-anew-too-soon",
-    "proposals are sent again only after an entry of a later term is applied",
+    removes="proposals are sent again only after an entry of a later term is applied",
 )
 def _parcels_sent_anew_too_soon(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
@@ -104,7 +105,8 @@ def _parcels_sent_anew_too_soon(stack: ExitStack) -> None:
 
 
 @planted(
-    "expired-is-certain", "a forwarded proposal that is not answered in time has an unknown outcome"
+    "expired-is-certain",
+    removes="a forwarded proposal that is not answered in time has an unknown outcome",
 )
 def _expired_is_certain(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
@@ -122,7 +124,9 @@ def _expired_is_certain(stack: ExitStack) -> None:
     replace(stack, Proposals, "expire", make)
 
 
-@planted("clock-read-in-apply", "applying an entry reads no clock: the time is in the entry")
+@planted(
+    "clock-read-in-apply", removes="applying an entry reads no clock: the time is in the entry"
+)
 def _clock_read_in_apply(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def apply_entry(self: StateMachine, commands: Any, **named: Any) -> Any:
@@ -136,7 +140,7 @@ def _clock_read_in_apply(stack: ExitStack) -> None:
     replace(stack, StateMachine, "apply_entry", make)
 
 
-@planted("lease-token-reused", "lease tokens only increase")
+@planted("lease-token-reused", removes="lease tokens only increase")
 def _lease_token_reused(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def grant(state: State, task: Any, worker: Any) -> None:
@@ -149,7 +153,11 @@ def _lease_token_reused(stack: ExitStack) -> None:
     replace(stack, leases, "grant", make)
 
 
-@planted("late-completion-accepted", "a superseded lease token is rejected", profile="late-workers")
+@planted(
+    "late-completion-accepted",
+    removes="a superseded lease token is rejected",
+    profile="late-workers",
+)
 def _late_completion_accepted(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def complete(state: State, command: commands.Complete) -> Any:
@@ -164,7 +172,7 @@ def _late_completion_accepted(stack: ExitStack) -> None:
     replace_command(stack, commands.Complete, make)
 
 
-@planted("submit-ids-forgotten", "resubmitting a task id returns the same task")
+@planted("submit-ids-forgotten", removes="resubmitting a task id returns the same task")
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def submit(state: State, command: commands.Submit) -> Any:
@@ -179,7 +187,7 @@ def _submit_ids_forgotten(stack: ExitStack) -> None:
     replace_command(stack, commands.Submit, make)
 
 
-@planted("no-grace", "after an election, every worker gets a full lease period")
+@planted("no-grace", removes="after an election, every worker gets a full lease period")
 def _no_grace(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def begin_term(state: State, command: commands.BeginTerm) -> Any:
@@ -193,7 +201,7 @@ def _no_grace(stack: ExitStack) -> None:
     replace_command(stack, commands.BeginTerm, make)
 
 
-@planted("cluster-time-jumps", "cluster time continues across a change of leader")
+@planted("cluster-time-jumps", removes="cluster time continues across a change of leader")
 def _cluster_time_jumps(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def begin(self: Leading) -> None:

@@ -20,7 +20,9 @@ from quorate.cluster.state_machine.state import State
 PROFILE = "scheduled"
 
 
-@planted("moments-repeated", "a schedule submits one task for each due time", profile=PROFILE)
+@planted(
+    "moments-repeated", removes="a schedule submits one task for each due time", profile=PROFILE
+)
 def _moments_repeated(stack: ExitStack) -> None:
     """Make the leader plan each due time twice.
 
@@ -38,14 +40,14 @@ def _moments_repeated(stack: ExitStack) -> None:
     replace(stack, due_moments, "_submit", lambda _original: submit)
 
 
-@planted("moments-run-early", "no scheduled task runs before it is due", profile=PROFILE)
+@planted("moments-run-early", removes="no scheduled task runs before it is due", profile=PROFILE)
 def _moments_run_early(stack: ExitStack) -> None:
     replace(stack, records, "_start_ms", lambda original: lambda each: original(each) - 20)
 
 
 @planted(
     "missed-moments-forgotten",
-    "a schedule counts the due times that it missed",
+    removes="a schedule counts the due times that it missed",
     profile=PROFILE,
 )
 def _missed_moments_forgotten(stack: ExitStack) -> None:
@@ -53,7 +55,9 @@ def _missed_moments_forgotten(stack: ExitStack) -> None:
 
 
 @planted(
-    "late-moments-run", "overdue tasks run only if the `catch_up` option allows it", profile=PROFILE
+    "late-moments-run",
+    removes="overdue tasks run only if the `catch_up` option allows it",
+    profile=PROFILE,
 )
 def _late_moments_run(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
@@ -67,18 +71,18 @@ def _late_moments_run(stack: ExitStack) -> None:
 
 @planted(
     "schedules-overlap",
-    "a schedule's tasks overlap only if its `overlap` option allows it",
+    removes="a schedule's tasks overlap only if its `overlap` option allows it",
     profile=PROFILE,
 )
 def _schedules_overlap(stack: ExitStack) -> None:
     replace(stack, due_moments, "_take", lambda _original: due_moments._submit)
 
 
-@planted("schedules-unplanned", "the leader computes the next due times", profile=PROFILE)
+@planted("schedules-unplanned", removes="the leader computes the next due times", profile=PROFILE)
 def _schedules_unplanned(stack: ExitStack) -> None:
     replace(stack, SchedulePlanner, "look", constant(None))
 
 
-@planted("schedules-lost-in-snapshots", "a snapshot holds the schedules", profile=PROFILE)
+@planted("schedules-lost-in-snapshots", removes="a snapshot holds the schedules", profile=PROFILE)
 def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
     replace(stack, reader.Loader, "_schedules", constant(None))

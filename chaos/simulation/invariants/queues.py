@@ -194,10 +194,8 @@ class Promises:
             self._keys_since_ms.setdefault(key, self._machine.wall_time_ms)
             known = self._keys.setdefault(key, _Known(body, answer.task_id))
             if known != (body, answer.task_id):
-                yield (
-                    "one key, one task",
-                    f"key {key!r} belongs to {known}, but returned {answer.task_id} for {body!r}",
-                )
+                later = f"a later submission with body {body!r} returned task {answer.task_id}"
+                yield "one key, one task", f"key {key!r} was first used for {known}, but {later}"
 
     def _is_conflict(self, command: Submit) -> bool:
         bodies: dict[str, bytes] = {key: known.body for key, known in self._keys.items()}

@@ -75,7 +75,8 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return SettingsChanged(command.name, is_duplicate=True)
     if known is None and len(flow.by_key) >= LIMITS_MAX:
         return Refused(
-            Refusal.LIMITS_FULL, f"there are {LIMITS_MAX} limits, which is the limit: delete some"
+            Refusal.LIMITS_FULL,
+            f"a cluster can have at most {LIMITS_MAX} named limits: delete one first",
         )
 
     if known is not None:

@@ -45,7 +45,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     if known is None and len(schedules) >= SCHEDULES_MAX:
         return Refused(
             Refusal.SCHEDULES_FULL,
-            f"there are {SCHEDULES_MAX} schedules, which is the limit: delete some",
+            f"a cluster can have at most {SCHEDULES_MAX} schedules: delete one first",
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     schedule = known or Schedule(command.namespace, command.name, definition, 0, now_ms)

@@ -199,13 +199,13 @@ FAULTS = {
     "w has sort key None, expected (": lambda s: setattr(worker(s), "free_slots", 1),
     "has 2 members, expected 1": lambda s: group(s).members.update({77: seated(77)}),
     "w is missing from its worker group": lambda s: group(s).members.clear(),
-    "w: is_reserved does not match": lambda s: setattr(worker(s), "is_reserved", True),
+    "w: the flag is_reserved": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
     "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(
         {SubQueue(sub_queue(s).partition, "x", sub_queue(s).home): None}
     ),
-    "suspects of type t wait, but worker w is free": keep_a_suspect_waiting,
+    "crashed a worker are waiting, but worker w is free": keep_a_suspect_waiting,
     "wrong list of available members": lambda s: group(s).available.add(seated(77)),
     "has the wrong queue partitions": lambda s: group(s).partitions.clear(),
     "is missing from a queue partition": lambda s: group(s).partitions[0].groups.clear(),
