@@ -20,6 +20,7 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Position
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
 
 R = TypeVar("R")
@@ -53,6 +54,14 @@ class Replica(Participant):
             NotCommitted: this node is overloaded or stopping. The future reports all other errors.
         """
         return self._proposals.add(command, timeout_seconds)
+
+    def free_state(self) -> None:
+        """Free the memory of all tasks. Call it after `stop` if the process keeps running.
+
+        The garbage collector cannot do this, because it does not see compiled tasks.
+        """
+        for _ in self.machine.become(StateMachine()):
+            pass
 
     async def read(
         self,

@@ -13,6 +13,8 @@ from enum import StrEnum
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from mypy_extensions import mypyc_attr
+
 from quorate.cluster.state_machine.new_task import Extras, Kind
 
 if TYPE_CHECKING:
@@ -193,6 +195,9 @@ class SharedKind:
 RaisedException = tuple[int, int, bytes, str | None]
 
 
+# In the compiled form, `acyclic` hides an object from the garbage collector. This saves 16 bytes
+# and the collector's time for each task. `memory/freeing.py` frees these objects.
+@mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False)
 class Run:
     """Data about a task's runs. Details are kept only for the newest run.
@@ -235,6 +240,7 @@ class Run:
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
 
+@mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False)
 class Task:
     """One task. It has few fields to save memory, since a million tasks may be waiting."""

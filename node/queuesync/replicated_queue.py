@@ -200,6 +200,7 @@ class ReplicatedQueue:
                 await stopping.wait()
         finally:
             await replica.stop()
+            replica.free_state()
 
 
 class _Running(NamedTuple):

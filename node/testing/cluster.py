@@ -172,6 +172,7 @@ class MemoryCluster:
         finally:
             await self._gateway.cleanup()
             await self._replica.stop()
+            self._replica.free_state()
 
 
 async def _start(gate: Gate) -> tuple[Replica, web.AppRunner]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 
 import pytest
@@ -108,3 +109,11 @@ def test_it_runs_while_the_time_is_frozen() -> None:
         cluster.serve(greet)
 
         assert client.submit(greet, "World").result(timeout=10) == "Hello World"
+
+
+def test_a_stopped_cluster_frees_the_memory_of_its_tasks() -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        client.submit("nobody-runs-this", "x" * 1_000)
+        (task,) = cluster._replica.machine.state.space("default").listing
+
+    assert sys.getrefcount(task) == 2  # The variable and the argument.
