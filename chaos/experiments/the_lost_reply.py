@@ -11,7 +11,9 @@ from quorate.chaos.lab.lab import Lab, submission
 from quorate.chaos.lab.observer import told
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
+from quorate.chaos.lab.tcp_proxy import Direction, Relay
 from quorate.gateway.wire.ids import new_id
+from quorate.node.local.cluster import wait_until
 
 PATIENCE_SECONDS = 60.0
 
@@ -35,6 +37,7 @@ async def method(lab: Lab) -> None:
             lab.say(
                 f"the order is committed at index {committed.index}, but the client does not know"
             )
+            await _until_reply_is_held(relay)
             relay.reset()
             lost = await waiting
             lab.expect(
@@ -50,6 +53,15 @@ async def method(lab: Lab) -> None:
             is_met=len(tasks) == 1,
         )
         await asyncio.sleep(2)
+
+
+async def _until_reply_is_held(relay: Relay) -> None:
+    """Wait for the node's reply. Another node may report the commit before this reply is sent."""
+
+    async def is_held() -> bool:
+        return relay.bytes_taken(Direction.FROM_TARGET) > 0
+
+    await wait_until(is_held, what="the node's reply", timeout_seconds=PATIENCE_SECONDS)
 
 
 async def _repeat_an_answered_request(lab: Lab, node: str) -> None:
