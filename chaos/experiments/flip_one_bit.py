@@ -61,7 +61,10 @@ async def _complaint(lab: Lab, node: str) -> str | None:
 SHEET = Sheet(
     name="flip-one-bit",
     question="One bit in a node's log is flipped on disk. What happens when the node starts?",
-    prediction="Does the node notice? May it drop what it cannot read and continue with the rest?",
+    prediction=(
+        "Does the node notice? May it drop the part of the log that it cannot read, and continue"
+        " with the rest?"
+    ),
     explanation=(
         "Every record in the log has a checksum. The node treats an incomplete record at the end"
         " of the log as an interrupted write, and truncates it. A complete record with a wrong"

@@ -26,6 +26,8 @@ async def method(lab: Lab) -> None:
     async with lab.traffic(clients=2), lab.killed(victim):
         ids = {row.args["id"] for row in rows if row.type is Type.OK}
         async with within(PATIENCE_SECONDS, "every task is completed"):
+            await lab.seen(lambda event: event.kind == "worker_lost")
+            lab.say(f"the cluster declares {victim} lost, and returns its tasks to the queue")
             for task_id in ids:
                 await lab.seen(partial(_is_completion, task_id))
         lab.expect("every task was completed", f"{len(ids)} of {TASKS}", is_met=len(ids) == TASKS)

@@ -54,10 +54,11 @@ SHEET = Sheet(
         "For how long do two nodes claim to lead? What does the old leader answer its clients?"
     ),
     explanation=(
-        "A leader steps down after a second without replies from a majority. It cannot commit the"
-        " writes that it accepts during that second, because an entry is committed only when a"
-        " majority has stored it. The other nodes elect a leader for a later term, and the old"
-        " leader becomes a follower of the new one when the partition heals."
+        "A leader steps down after a second without replies from a majority (ten seconds with"
+        " --teaching-pace). It cannot commit the writes that it accepts during that time,"
+        " because an entry is committed only when a majority has stored it. The other nodes elect a"
+        " leader for a later term, and the old leader becomes a follower of the new one when the"
+        " partition heals."
     ),
     method=method,
     broken=Setting(bug="leader-never-falls-back"),

@@ -66,13 +66,13 @@ async def _halves(lab: Lab, one: Sequence[str], other: Sequence[str]) -> None:
         await asyncio.sleep(RECOVERY_SECONDS)
         took = outage([row for row in lab.recorder.rows if row.args["node"] in other], since)
         lab.expect(
-            f"the larger side elects a leader and serves writes within {RECOVERY_SECONDS:g} s",
+            f"the side without the leader elects one and writes within {RECOVERY_SECONDS:g} s",
             duration(took),
             is_met=took <= RECOVERY_SECONDS,
         )
         there = await lab.submit(Process("smaller-half"), one[0])
         lab.expect(
-            "the smaller side, with the old leader, accepts no writes",
+            "the side with the old leader accepts no writes",
             told(there),
             is_met=there.type is not Type.OK,
         )
@@ -83,7 +83,7 @@ SHEET = Sheet(
     question="The network is partitioned, and there are clients in every part. Which clients "
     "are served?",
     prediction=(
-        "One of five nodes is cut off: what do its clients get? Then two are cut off, one of"
+        "One of five nodes is cut off: what are its clients told? Then two are cut off, one of"
         " them the leader: which side continues, and why not both?"
     ),
     explanation=(

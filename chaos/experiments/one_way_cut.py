@@ -26,7 +26,7 @@ async def method(lab: Lab) -> None:
 SHEET = Sheet(
     name="one-way-cut",
     question="The leader's heartbeats arrive, but it gets no replies. Does any node notice?",
-    prediction="The followers still hear from their leader. Will they elect another one?",
+    prediction="The followers still receive the leader's heartbeats. Will they elect a new leader?",
     explanation=(
         "Followers that get heartbeats start no election. So the leader itself must notice the"
         " fault. It steps down when it has had no replies from a majority for a second."

@@ -49,8 +49,8 @@ SHEET = Sheet(
     name="ring-of-majorities",
     question="Each of five nodes can reach only its two neighbours. Which node leads?",
     prediction=(
-        "Every node sees a majority, but no two see the same one. Two nodes cannot reach the"
-        " leader and want a new one: do they start election after election?"
+        "Every node can reach a majority, but each reaches a different one. Two nodes cannot reach"
+        " the leader. Will they keep starting elections?"
     ),
     explanation=(
         "The leader and its neighbours are three of five nodes, so they continue to serve. The"

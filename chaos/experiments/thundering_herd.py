@@ -64,7 +64,8 @@ async def _wave(lab: Lab, wave: int) -> list[Row]:
 SHEET = Sheet(
     name="thundering-herd",
     question="Hundreds of clients send requests at the same moment. Does the cluster stay stable?",
-    prediction="How long does the slowest client wait? Does the leader still reach its followers?",
+    prediction="How long does the slowest client wait? Does the leader still get replies from its"
+    " followers?",
     explanation=(
         "Requests that arrive together are batched: one log entry, one disk sync, one round trip"
         " to the followers. If too many requests are waiting, further ones are refused at once"

@@ -44,7 +44,7 @@ def standing(sight: Sight) -> str:
     if sight.role == "leader":
         return f"leads term {sight.term}"
     if sight.role == "candidate":
-        return "wants to lead, and asks for votes"
+        return f"asks for votes in term {sight.term}"
     if sight.leader is None:
         return "knows no leader"
     return f"follows {sight.leader} in term {sight.term}"
@@ -80,7 +80,7 @@ def told(row: Row) -> str:
         outcome = "refused" if row.type is Type.FAIL else "outcome unknown"
         return f"{outcome} ({row.value})"
     duplicate = ", duplicate" if row.value.get("duplicate") else ""
-    return f"{row.type}, {row.value.get('status')}{duplicate}"
+    return f"{row.type}, {row.value.get('status') or 'no such task'}{duplicate}"
 
 
 INTERVAL_SECONDS = 0.1

@@ -88,3 +88,4 @@ def test_the_course_tells_of_every_experiment() -> None:
     for sheet in SHEETS.values():
         assert f"`{sheet.name}` | {sheet.question} |" in index
         assert any(f"quorate chaos run {sheet.name}" in chapter for chapter in chapters)
+        assert any(sheet.prediction in " ".join(chapter.split()) for chapter in chapters)

@@ -64,6 +64,6 @@ def test_a_follower_is_told_with_its_leader() -> None:
 
     assert told(before, sight("node1", leader="node3", term=4)) == ["node1 follows node3 in term 4"]
     assert told(before, sight("node1", leader=None)) == ["node1 knows no leader"]
-    assert told(before, sight("node1", role="candidate", leader=None)) == [
-        "node1 wants to lead, and asks for votes"
+    assert told(before, sight("node1", role="candidate", leader=None, term=4)) == [
+        "node1 asks for votes in term 4"
     ]
