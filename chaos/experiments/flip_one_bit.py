@@ -78,7 +78,10 @@ SHEET = Sheet(
         "The node treats the damage as an interrupted write and truncates the log there. Then it"
         " votes as if it had never acknowledged the entries that it dropped."
     ),
-    reason="the node refused to start with the damaged log, and the other nodes sent it the data",
+    reason=(
+        "the node refused to start with the damaged log. It was then started with an empty disk,"
+        " and the other nodes sent it the data"
+    ),
     reason_broken=(
         "the node silently dropped the damaged part of its log, instead of refusing to start"
     ),

@@ -61,5 +61,5 @@ SHEET = Sheet(
         " majority. The cluster stops, because continuing could silently lose acknowledged data."
     ),
     reason="the last node accepted no writes until the other two came back with their data",
-    reason_broken="two of three nodes came back with empty disks, so the cluster stopped",
+    reason_broken="the cluster stopped for good, because two nodes came back with empty disks",
 )

@@ -67,5 +67,8 @@ SHEET = Sheet(
         " repaired, that term forces a healthy leader to step down."
     ),
     reason="the leader and its two neighbours are a majority, and the others started no election",
-    reason_broken="nodes that could not hear the leader started one election after another",
+    reason_broken=(
+        "two nodes kept starting elections during the partition, and their higher term made the"
+        " working leader step down when the network was repaired"
+    ),
 )

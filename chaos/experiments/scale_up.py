@@ -36,10 +36,11 @@ async def method(lab: Lab) -> None:
     before = await _rate(lab, ids)
     lab.say(f"{before:.1f} tasks are completed per second; {MORE_WORKERS} more workers are started")
     newcomers = await lab.add_workers(MORE_WORKERS)
+    is_work_left = len(_completed(lab, ids)) < len(ids)
     after = await _rate(lab, ids)
     lab.expect(
         f"the completion rate is at least {TIMES_AS_MANY} times as high as before",
-        f"{before:.1f}/s, then {after:.1f}/s",
+        f"{before:.1f}/s, then {after:.1f}/s" if is_work_left else "no task was left",
         is_met=after >= TIMES_AS_MANY * before,
     )
     async with within(PATIENCE_SECONDS, "every task is completed"):
@@ -47,7 +48,7 @@ async def method(lab: Lab) -> None:
     done = Counter(event.worker_id for event in _completed(lab, ids))
     by_worker = {name: done[lab.target.session_of(name)] for name in lab.target.workers}
     lab.expect(
-        "the new workers complete some of the tasks",
+        f"the new workers complete some of these {TASKS} tasks",
         ", ".join(f"{name}: {count}" for name, count in by_worker.items()),
         is_met=all(by_worker[name] for name in newcomers) and sum(by_worker.values()) == len(ids),
     )
@@ -85,5 +86,5 @@ SHEET = Sheet(
         " workers have nothing to do. More workers help only if the workers are the bottleneck."
     ),
     reason="the new workers got waiting tasks as soon as they had joined",
-    reason_broken="more workers did not help, because the first two had a slot for every task",
+    reason_broken="the work did not get faster, because the first two workers had taken all tasks",
 )

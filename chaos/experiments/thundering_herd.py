@@ -79,5 +79,5 @@ SHEET = Sheet(
         " harm, but in a burst each one waits for all earlier ones, and the heartbeats wait too."
     ),
     reason="the cluster stayed stable, because requests that arrive together share one disk write",
-    reason_broken="each submission blocked its node for 20 ms, so all other requests had to wait",
+    reason_broken="the cluster stalled, because each submission blocked its node for 20 ms",
 )

@@ -182,7 +182,8 @@ def longest_outage(rows: Iterable[Row]) -> Gap | None:
 def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
     """Yield the periods between *begin* and *end* in which clients kept sending submissions.
 
-    A pause longer than `PAUSE_SECONDS` ends a period.
+    A pause longer than `PAUSE_SECONDS` ends a period, unless a submission has failed. After a
+    failure, nothing shows that the cluster works again before *end*.
     """
     since = until = -FOREVER
     for row in asked:
@@ -191,7 +192,8 @@ def _attempts(asked: Iterable[Row], begin: float, end: float) -> Iterator[Gap]:
         if row.invoked > until + PAUSE_SECONDS:
             yield Gap(since, max(0.0, until - since))
             since = max(begin, row.invoked)
-        until = max(until, min(end, row.returned))
+        has_failed = row.type is not Type.OK and row.invoked >= begin
+        until = end if has_failed else max(until, min(end, row.returned))
     yield Gap(since, max(0.0, until - since))
 
 

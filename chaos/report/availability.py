@@ -49,9 +49,10 @@ def strip(evidence: Evidence) -> Html:
     caption = tag(
         "span",
         "Each node's row shows the writes that were sent to it, and each worker's row shows the"
-        " tasks that it ran. A line shows how long a client waited for its answer. Reads are not"
-        " drawn, so a node's row is empty while its clients are waiting for reads. Shaded areas"
-        " are faults, numbered as in the table below.",
+        " tasks that it held until their results were stored. A line shows how long a client waited"
+        " for its answer. A node's row is empty while its clients are idle or wait for reads. The"
+        " last writes are a final check that every node serves again.",
+        " Shaded areas are faults, numbered as in the table below." if evidence.faults else None,
     )
     return chart.figure(
         "strip", caption, lambda width, prefix: _draw(evidence, asked, Scale(span, width), prefix)

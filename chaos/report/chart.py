@@ -125,7 +125,7 @@ def fault_rows(scale: Scale, faults: Sequence[Fault], top: float) -> tuple[Html,
         y = top + row * ROW
         place = {"x": x, "y": y, "width": width, "height": ROW - 3}
         parts.append(tag("rect", **place, class_="fault"))
-        label = f"{number} {fault.name}: {fault.target}"
+        label = f"#{number} {fault.name}: {fault.target}"
         if width > len(label) * LETTER + 8:
             parts.append(tag("text", label, x=x + 4, y=y + 10, class_="onfault"))
         elif width >= LABEL_FITS:

@@ -56,7 +56,8 @@ def node_lane(node: str, evidence: Evidence, asked: Sequence[Row], scale: Scale)
     gap = longest_outage(asked)
     if gap is not None and gap.seconds >= GAP_SECONDS:
         silent = Span(gap.since, gap.since + gap.seconds)
-        parts.append(_states([("gap", f"no write done for {gap.seconds:.1f} s", silent)], scale, y))
+        label = f"no write via {node} for {gap.seconds:.1f} s"
+        parts.append(_states([("gap", label, silent)], scale, y))
         y += _STATE
     for label, rows in _by_label(asked).items():
         placed = _placed((scale.x(row.invoked), scale.x(row.returned), row) for row in rows)

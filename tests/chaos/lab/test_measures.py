@@ -44,6 +44,12 @@ def test_the_longest_outage_leaves_out_the_time_in_which_no_client_tried() -> No
     assert longest_outage(rows) == Gap(2.0, 1.5)
 
 
+def test_an_outage_continues_while_clients_pause_after_a_failure() -> None:
+    rows = [row(0, 1.0), row(2.0, 7.0, type=Type.FAIL), row(16.0, 16.5)]
+
+    assert longest_outage(rows) == Gap(2.0, 14.5)
+
+
 def test_a_client_that_never_gets_an_answer_counts_as_waiting() -> None:
     rows = [row(0, 1.0), row(2.0, float("inf"), type=Type.INFO), row(4.0, 6.0)]
 

@@ -252,7 +252,8 @@ def test_the_reason_comes_first_if_no_task_was_lost() -> None:
     told = Page(page(replace(held_record(), reason="a follower took over"))).text
     sentence = (
         "A follower took over."
-        " None of 1 acknowledged tasks was lost, and the longest time without a write was 2.00 s."
+        " None of 1 acknowledged tasks was lost,"
+        " and the longest outage of the whole cluster was 2.00 s."
     )
 
     assert told.index(sentence) < told.index("What happened")
@@ -271,6 +272,14 @@ def test_an_outage_that_never_ended_is_told_as_such() -> None:
     first, *_ = replace(record, evidence=replace(record.evidence, rows=rows)).findings
 
     assert "writes never resumed" in first
+
+
+def test_the_reason_comes_first_if_the_cluster_stays_down() -> None:
+    record = replace(broken_record(), reason="two disks were empty")
+    rows = [row(1.0, "node1", Type.OK), row(1.1, "node1", Type.FAIL)._replace(returned=6.0)]
+    first, *_ = replace(record, evidence=replace(record.evidence, rows=rows)).findings
+
+    assert first.startswith("Two disks were empty.")
 
 
 def test_a_refused_cancel_is_no_failure() -> None:
@@ -307,4 +316,4 @@ def test_a_short_outage_at_the_right_edge_has_its_text() -> None:
     rows = [row(1.0, "node1"), row(30.0, "node1", took=0.7)]
     told = Page(page(replace(record, evidence=replace(record.evidence, rows=rows)))).text
 
-    assert "no write done for 0.7 s" in told
+    assert "no write via node1 for 0.7 s" in told
