@@ -68,7 +68,6 @@ SHEET = Sheet(
     ),
     reason="the leader and its two neighbours are a majority, and the others started no election",
     reason_broken=(
-        "two nodes kept starting elections during the partition, and their higher term made the"
-        " working leader step down when the network was repaired"
+        "two nodes kept starting elections, which deposed the leader when the network was repaired"
     ),
 )

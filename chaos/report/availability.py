@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from quorate.chaos.checkers.evidence import Evidence
+from quorate.chaos.checkers.serving import PROBE
 from quorate.chaos.lab.history import Row
 from quorate.chaos.report import chart, marks
 from quorate.chaos.report.chart import RIGHT, Scale
@@ -50,8 +51,7 @@ def strip(evidence: Evidence) -> Html:
         "span",
         "Each node's row shows the writes that were sent to it, and each worker's row shows the"
         " tasks that it held until their results were stored. A line shows how long a client waited"
-        " for its answer. A node's row is empty while its clients are idle or wait for reads. The"
-        " last writes are a final check that every node serves again.",
+        " for its answer. A node's row is empty while its clients are idle or wait for reads.",
         " Shaded areas are faults, numbered as in the table below." if evidence.faults else None,
     )
     return chart.figure(
@@ -60,7 +60,8 @@ def strip(evidence: Evidence) -> Html:
 
 
 def _draw(evidence: Evidence, asked: Sequence[Row], scale: Scale, prefix: str) -> Html:
-    fault_bars, top = chart.fault_rows(scale, evidence.faults, 4)
+    checks = [row.invoked for row in asked if row.process.startswith(PROBE)]
+    fault_bars, top = chart.fault_rows(scale, evidence.faults, 4 + (chart.ROW if checks else 0))
     lanes = [
         node_lane(node, evidence, [row for row in asked if node_of(row) == node], scale)
         for node in evidence.nodes
@@ -71,6 +72,7 @@ def _draw(evidence: Evidence, asked: Sequence[Row], scale: Scale, prefix: str) -
     body = join(
         chart.shades(scale, evidence.faults, top, bottom),
         chart.time_axis(scale, top, bottom),
+        _final_check(scale.x(min(checks)), bottom) if checks else None,
         fault_bars,
         drawn,
         legend,
@@ -78,6 +80,17 @@ def _draw(evidence: Evidence, asked: Sequence[Row], scale: Scale, prefix: str) -
     description = "; ".join(_in_words(node, evidence.rows) for node in evidence.nodes)
     title = "Nodes, workers and requests over time"
     return chart.svg(prefix, title, description, scale.width, height, body)
+
+
+def _final_check(x: float, bottom: float) -> Html:
+    """Mark the time after which all writes belong to the final check, not to the experiment."""
+    x = round(x, 1)
+    text = "final check with new tasks"
+    if x > chart.LEFT + len(text) * chart.LETTER:
+        label = tag("text", f"{text} →", x=x - 4, y=12, class_="end")
+    else:
+        label = tag("text", text, x=x + 4, y=12)
+    return join(tag("line", x1=x, x2=x, y1=2, y2=bottom, class_="final"), label)
 
 
 def _stacked(lanes: Iterable[Lane], scale: Scale, top: float) -> tuple[Html, float]:

@@ -52,6 +52,7 @@ svg .onfault { fill: var(--ground); font-weight: 600; font-size: 10px; }
 .grid, .base { stroke: var(--line); stroke-width: 1; }
 .grid { stroke-dasharray: 2 4; }
 .shade { fill: var(--shade); }
+.final { stroke: var(--quiet); stroke-width: 1; }
 .edge { stroke: var(--fault); stroke-dasharray: 4 3; stroke-width: 1; }
 .fault { fill: var(--fault); }
 .state { rx: 2; }

@@ -21,7 +21,7 @@ def summary(evidence: Evidence, *, finding: str, reason: str) -> str:
     lost = finding or f"none of {len(account(evidence).acknowledged):,} acknowledged tasks was lost"
     waited = "no client sent a write"
     if gap is not None:
-        waited = f"the longest outage of the whole cluster was {gap.seconds:.2f} s"
+        waited = f"the longest cluster-wide write outage was {gap.seconds:.2f} s"
         if is_down:
             waited = "writes never resumed"
         if not reason and (fault := _fault_during(gap, evidence.faults)):

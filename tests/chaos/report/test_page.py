@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.chaos.checkers.serving import PROBE
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.worker_runs import WorkerRun
 from quorate.chaos.report import Record, page
@@ -253,7 +254,7 @@ def test_the_reason_comes_first_if_no_task_was_lost() -> None:
     sentence = (
         "A follower took over."
         " None of 1 acknowledged tasks was lost,"
-        " and the longest outage of the whole cluster was 2.00 s."
+        " and the longest cluster-wide write outage was 2.00 s."
     )
 
     assert told.index(sentence) < told.index("What happened")
@@ -280,6 +281,15 @@ def test_the_reason_comes_first_if_the_cluster_stays_down() -> None:
     first, *_ = replace(record, evidence=replace(record.evidence, rows=rows)).findings
 
     assert first.startswith("Two disks were empty.")
+
+
+def test_the_chart_shows_where_the_final_check_begins() -> None:
+    record = held_record()
+    rows = [row(1.0, "node1"), row(9.0, "node1")._replace(process=f"{PROBE}-node1")]
+    checked = replace(record, evidence=replace(record.evidence, rows=rows))
+
+    assert "final check with new tasks" in Page(page(checked)).text
+    assert "final check with new tasks" not in Page(page(record)).text
 
 
 def test_a_refused_cancel_is_no_failure() -> None:
