@@ -257,4 +257,4 @@ class FaultInjector(TestCluster):
         self.healed = self.now()
         self.faults.append(Fault(name, target, injected, self.healed, bites))
         told = ", ".join(f"{what}: {count}" for what, count in bites.items())
-        self.say(f"fault ends: {name}, {target} (its effect: {told})")
+        self.say(f"fault ends: {name}, {target} ({told})")

@@ -121,6 +121,7 @@ class Driver:
             security=security,
             nonce=lambda: f"{process}:{nonce()}",
             wall_ms=wall_ms,
+            silence_seconds=timing.silence,
         )
         self.engine = self._open_engine(memory, start, random=random)
         self._disks = DiskExchange(

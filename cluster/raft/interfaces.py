@@ -26,6 +26,7 @@ class Timing:
     # A leader steps down if it has not heard from a majority for this long.
     leader_fallback: float = 1.0
     joint_start: float = 5.0  # How long nodes that start together wait for the slowest one.
+    silence: float = 2.0  # A connection is closed if nothing arrives on it for this long.
 
     @classmethod
     def of(cls, election_seconds: float) -> Self:
@@ -38,6 +39,8 @@ class Timing:
             heartbeat=usual.heartbeat * scale,
             leader_fallback=usual.leader_fallback * scale,
             joint_start=usual.joint_start * scale,
+            # This one never shrinks, because the interval between pings is fixed.
+            silence=usual.silence * max(1.0, scale),
         )
 
 

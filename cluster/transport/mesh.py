@@ -5,9 +5,9 @@ if its id is lower. Therefore the node with the higher id dials too, after PATIE
 a connection. A node accepts an unknown peer of the same cluster, because the peer may be the
 leader.
 
-A connection that is silent for SILENCE_SECONDS is closed and dialled again. Otherwise it could stay
-stalled long after a partition has ended, because TCP doubles its retransmission timeout after each
-attempt (RFC 6298).
+A connection that is silent for `silence_seconds` is closed and dialled again. Otherwise it could
+stay stalled long after a partition has ended, because TCP doubles its retransmission timeout after
+each attempt (RFC 6298).
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
 
 logger = logging.getLogger(__name__)
 
-SILENCE_SECONDS = 2.0
 PING_SECONDS = 0.5
 DIAL_TIMEOUT_SECONDS = 1.0
 REDIAL_SECONDS = 0.1
@@ -58,7 +57,9 @@ class Mesh:
         security: Security,
         nonce: Callable[[], str],
         wall_ms: Callable[[], int],
+        silence_seconds: float,
     ) -> None:
+        self._silence_seconds = silence_seconds
         self._greeting = greeting
         self.security = security
         self._nonce = nonce
@@ -292,7 +293,7 @@ class Mesh:
                     logger.info("closing a connection: no greeting within the time limit")
                     connection.abort()
             for connection in [*self.connections.values(), *self._unauthenticated]:
-                if now - connection.heard_at > SILENCE_SECONDS:
+                if now - connection.heard_at > self._silence_seconds:
                     name = connection.peer or "an unknown peer"
                     logger.info("closing the silent connection to %s", name)
                     connection.abort()

@@ -914,6 +914,19 @@ def _raise_a_bug(*_given: object, **_named: object) -> None:
     raise RuntimeError("a bug of a callback's")
 
 
+def test_a_leader_may_pause_for_less_than_a_long_election_timeout(make_stage, monkeypatch):
+    slow = Timing.of(5.0)
+    monkeypatch.setattr(Timing, "of", lambda _election_seconds: slow)
+    stage = make_stage(0)
+    leader = stage.form()
+    before = stage.leaders()
+
+    stage.do("pause", leader.name, 3.5)
+    stage.run(6.0)
+
+    assert stage.leaders() == before
+
+
 def _task(task_id: str) -> NewTask:
     return NewTask.of(task_id, "echo", b"", "text/plain", submitted_by=task_id)
 

@@ -41,6 +41,7 @@ def test_a_connection_whose_dial_is_cancelled_when_it_is_made_counts_as_closed()
             security=Security(),
             nonce=lambda: "once",
             wall_ms=lambda: time.time_ns() // 1_000_000,
+            silence_seconds=2.0,
         )
         mesh.set_peers({"node2": f"127.0.0.1:{port}"})
         await mesh.start()
