@@ -1,7 +1,7 @@
 """Checks that a schedule handles each of its due times once, and that no task runs early.
 
 The checker follows each schedule through the events of the log, and computes the due times itself.
-From the state machine it reads only the clocks and each task's due time.
+From the state machine it reads only the clocks, each task's due time, and whether a queue is full.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
+from quorate.cluster.state_machine.schedules.due_moments import FULL_PAUSE_MS
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
@@ -168,7 +169,16 @@ class SchedulePromises:
     def _late(self) -> Iterator[Finding]:
         now_ms = self._machine.cluster_time_ms
         for name, followed in self._followed.items():
+            if self._is_queue_full(followed.definition):
+                followed.heard_ms = now_ms + FULL_PAUSE_MS  # The schedule must wait, and try again.
             due_ms = followed.heard_ms + 3 * followed.every_ms + followed.definition.jitter_ms
             if not followed.is_paused and now_ms > due_ms + SLACK_MS:
                 yield "schedules run on time", f"{name} did nothing for {now_ms - due_ms} ms"
                 followed.heard_ms = now_ms
+
+    def _is_queue_full(self, definition: Definition) -> bool:
+        kind = definition.kind
+        queue = self._machine.state.space(kind.namespace).queues.by_name.get(kind.queue)
+        if queue is None or queue.settings.max_length is None:
+            return False
+        return queue.waiting >= queue.settings.max_length

@@ -37,6 +37,11 @@ class TenantTurns:
 
     def after(self, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one entry."""
+        # The state shows only the queues' newest settings. A task that started before the settings
+        # changed may have started under other settings, such as weights, so it is not checked.
+        changed = max((each.offset for each in events if each.kind == "queue_changed"), default=-1)
+        if changed >= 0:
+            self._passed_by.clear()
         for event in events:
             if event.kind == "submitted":
                 self._submitted(event)
@@ -45,7 +50,7 @@ class TenantTurns:
                 continue
             # A task whose worker was lost must run alone on a worker, so it may start out of order.
             is_suspect = self._is_suspect(event.task_id)
-            if event.kind == "leased" and not is_suspect:
+            if event.kind == "leased" and not is_suspect and event.offset > changed:
                 yield from self._started(task)
             is_waiting = event.status == "pending" and event.kind != "removed"
             if is_waiting and task.is_free and not is_suspect:
