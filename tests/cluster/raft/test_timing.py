@@ -17,4 +17,9 @@ def test_all_timings_go_with_the_election_timeout() -> None:
         heartbeat=1.0,
         leader_fallback=10.0,
         joint_start=50.0,
+        silence=20.0,
     )
+
+
+def test_a_short_election_timeout_does_not_close_connections_between_two_pings() -> None:
+    assert Timing.of(0.05).silence == Timing().silence
