@@ -56,6 +56,8 @@ CLUSTER = (
     *("raft.log", "raft.progress", "transport.wire"),
     *("replication.admission", "replication.leader", "replication.proposals"),
 )
+# Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
+# `.ci/run` must run the tests of every compiled module with QUORATE_TEST_COMPILED=1.
 WORKER = ("ahead", "held_leases", "lease_board")
 MODULES = (
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),

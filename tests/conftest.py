@@ -19,7 +19,7 @@ from quorate.cluster import compiled
 
 # The test process imports the Python sources instead of the compiled modules, so that tests can
 # patch functions and measure coverage. Subprocesses use whichever form is installed, as users do.
-# `tests/cluster/state_machine` runs with both forms.
+# `.ci/run` runs the tests of the compiled modules with both forms.
 if os.environ.get("QUORATE_TEST_COMPILED"):
     assert compiled.is_compiled(), "nothing was compiled of these sources"
 else:

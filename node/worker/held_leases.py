@@ -50,11 +50,11 @@ class HeldLease:
     __slots__ = (
         "failures",
         "hold",
+        "is_progress_sent",
         "is_reporting",
         "lease",
         "outcome",
         "progress",
-        "sent",
         "since",
         "task_id",
         "token",
@@ -71,7 +71,7 @@ class HeldLease:
         self.outcome: Outcome | None = None
         # The latest progress value, kept until the cluster confirms it.
         self.progress: tuple[Any] | None = None
-        self.sent: tuple[Any] | None = None  # The progress value of the call in flight.
+        self.is_progress_sent = False  # False if `progress` is newer than the last call.
         # True while a report waits to be sent in a batch, or waits for its response.
         self.is_reporting = False
         self.failures = 0  # How many times nodes answered this report with an internal error.
@@ -231,6 +231,7 @@ class HeldLeases:
         held = self._by_token.get(token)
         if held is not None and held.hold is RUNNING:
             held.progress = (value,)
+            held.is_progress_sent = False
             self._report(held)
 
     def report_again(self) -> None:
@@ -289,7 +290,7 @@ class HeldLeases:
                 self._report(held)
                 return
         if ask.name == "progress":
-            if held.progress is held.sent:
+            if held.is_progress_sent:
                 held.progress = None
             self._report(held)
         else:
@@ -324,7 +325,7 @@ class HeldLeases:
         outcome = held.outcome
         body: dict[str, object] = {"id": held.task_id, "lease_token": held.token}
         if held.progress is not None:
-            held.sent = held.progress
+            held.is_progress_sent = True
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result

@@ -9,5 +9,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 IS_COMPILED = not isfunction(StateMachine.apply_entry)
 
 sources_only = pytest.mark.skipif(
-    IS_COMPILED, reason="about the form of the sources, or with values of types that C refuses"
+    IS_COMPILED,
+    reason="this test patches or inspects the source, or uses values that compiled code refuses",
 )

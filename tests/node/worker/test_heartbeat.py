@@ -24,6 +24,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.heartbeat import Beat, HeartbeatSender
+from tests.cluster.state_machine.forms import sources_only
 from tests.node.working import heartbeat_processes
 
 NOBODY = "http://127.0.0.1:1"
@@ -121,6 +122,7 @@ async def test_the_end_of_a_session_is_told_once_and_the_next_one_kept(
         assert await ear.heard.get() == ("orders", second, (41,))
 
 
+@sources_only
 async def test_a_node_that_has_too_much_to_do_is_asked_again_and_not_left(
     quorate_cluster: MemoryCluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
