@@ -13,15 +13,18 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import click
+from click.core import ParameterSource
 
 from quorate.cluster.errors import QuorateError
 from quorate.gateway.access.roles import Role
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
+from quorate.gateway.client.urls import parse_urls, without_password
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options
 from quorate.node.commands.output import as_json
+from quorate.node.commands.shell import execute
 from quorate.node.local.cluster import wait_until
 
 PLACES = ("{id}", "{host}")
@@ -78,23 +81,45 @@ def roll(
     """
     if not any(place in restart for place in PLACES):
         raise click.UsageError("--restart must contain {id} or {host}, to tell the nodes apart")
+    options = _typed(
+        url=("--url", ",".join(map(without_password, parse_urls(url)))),
+        patience=("--patience", f"{patience:g}"),
+        timeout_seconds=("--timeout", f"{timeout_seconds:g}"),
+        wants_json=("--json",),
+    )
 
     async def work(client: Client) -> int:
-        rolling = Rolling(client, restart, timeout_seconds=timeout_seconds, wants_json=wants_json)
+        rolling = Rolling(
+            client, restart, options=options, timeout_seconds=timeout_seconds, wants_json=wants_json
+        )
         await rolling.run(node_ids, is_dry=dry_run)
         return 0
 
     return with_client(url, patience, work)
 
 
+def _typed(**words: Sequence[str]) -> list[str]:
+    """Return the *words* of each parameter that was given on the command line."""
+    source_of = click.get_current_context().get_parameter_source
+    given = [name for name in words if source_of(name) is ParameterSource.COMMANDLINE]
+    return [word for name in given for word in words[name]]
+
+
 class Rolling:
-    """One rolling restart."""
+    """One rolling restart. The command that resumes it must repeat *options*."""
 
     def __init__(
-        self, client: Client, restart: str, *, timeout_seconds: float, wants_json: bool
+        self,
+        client: Client,
+        restart: str,
+        *,
+        options: Sequence[str],
+        timeout_seconds: float,
+        wants_json: bool,
     ) -> None:
         self._client = client
         self._restart = restart
+        self._options = options
         self._timeout_seconds = timeout_seconds
         self._wants_json = wants_json
 
@@ -153,7 +178,7 @@ class Rolling:
             self._say(f"{node.id} has handed over its leadership", node, "handed_over")
         command, began = self._command(node), clock.time()
         self._say(f"restarting {node.id} with: {command}", node, "restarting", command)
-        await _execute(command, timeout_seconds=self._timeout_seconds)
+        await execute(command, timeout_seconds=self._timeout_seconds)
 
         def not_restarted(nodes: Sequence[Node]) -> str | None:
             view = next(each.view for each in nodes if each.id == node.id)
@@ -211,8 +236,8 @@ class Rolling:
         return command.replace("{host}", shlex.quote(node.host))
 
     def _stopped(self, left: Sequence[Node], error: Exception) -> Stopped:
-        ids = " ".join(node.id for node in left)
-        command = f"quorate cluster roll --restart {shlex.quote(self._restart)} {ids}"
+        words = (*self._options, "--restart", self._restart, *(node.id for node in left))
+        command = f"quorate cluster roll {shlex.join(words)}"
         return Stopped(
             f"stopped at {left[0].id}: {error}\nSolve this, then continue with: {command}"
         )
@@ -220,26 +245,6 @@ class Rolling:
     def _say(self, text: str, node: Node, event: str, command: str | None = None) -> None:
         told = {"node": node.id, "event": event, "command": command}
         click.echo(as_json(told) if self._wants_json else text)
-
-
-async def _execute(command: str, *, timeout_seconds: float) -> None:
-    """Run the operator's command in a shell. Its output goes to the terminal.
-
-    Raises:
-        Stopped: the command failed or took too long.
-    """
-    process = await asyncio.create_subprocess_shell(command)
-    try:
-        async with asyncio.timeout(timeout_seconds):
-            status = await process.wait()
-    except TimeoutError:
-        raise Stopped(f"the command has not ended after {timeout_seconds:g} s") from None
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    if status != 0:
-        raise Stopped(f"the command ended with status {status}")
 
 
 def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:

@@ -110,7 +110,7 @@ async def test_it_stops_at_the_first_problem_and_says_how_to_go_on(
     async with restarting(tmp_path, restart) as names:
         planned = await roll(command_line, cluster, "--dry-run", "--json")
         refused = await roll(command_line, cluster, "node9")
-        failed = await roll(command_line, cluster)
+        failed = await roll(command_line, cluster, "--timeout", "45")
         await cluster.kill(names[0])
         unhealthy = await roll(command_line, cluster)
 
@@ -121,6 +121,7 @@ async def test_it_stops_at_the_first_problem_and_says_how_to_go_on(
     assert failed.returncode == unhealthy.returncode == 1
     assert len(names) == 1
     assert f"stopped at {names[0]}: the command ended with status 1" in failed.stderr
+    assert f"roll --url {','.join(cluster.urls)} --timeout 45 --restart " in failed.stderr
     assert failed.stderr.strip().endswith(" ".join(line.split()[1] for line in commands))
     assert f"the cluster is not healthy: {names[0]}: it does not answer" in unhealthy.stderr
 
