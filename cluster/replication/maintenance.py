@@ -15,14 +15,18 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.leader import Leading
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
-from quorate.cluster.state_machine.commands import Command, Resume, Suspend
+from quorate.cluster.state_machine.commands import Command, Resume, Suspend, Tick
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.queries import Count
 
 logger = logging.getLogger(__name__)
 
 # If the leader hears nothing from a node for this long, it suspends the workers that are connected
 # to that node. Nodes ping twice a second.
 SILENCE_SECONDS = 1.0
+# While tasks wait, the leader writes an entry if it has written none for a whole such period.
+QUIET_SECONDS = 5.0
 _LOOK_SECONDS = 0.1
 _TRANSFER_PAUSE_SECONDS = 5.0  # Seconds between two attempts to transfer leadership.
 
@@ -52,6 +56,8 @@ class Maintenance:
         self._began = 0.0
         self._looks_next = 0.0
         self._transfers_next = 0.0
+        self._quiet_until = 0.0
+        self._quiet_index = 0  # The applied index when the current period began.
 
     def begin(self) -> None:
         """On becoming leader, restart the silence timeout of every disconnected node."""
@@ -71,7 +77,12 @@ class Maintenance:
             self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)
         for node in self._machine.worker_nodes:
             self._engine.note_clients(node)
-        decision = self._upgrade.decision() or self._clock.decision() or self._suspension(now)
+        decision = (
+            self._upgrade.decision()
+            or self._clock.decision()
+            or self._suspension(now)
+            or self._tick_if_quiet(now)
+        )
         if decision is not None:
             self._leading.decide(decision)
 
@@ -87,6 +98,20 @@ class Maintenance:
                 self._clock.own_error_ms() / 1000,
             )
             self._membership_changes.give_way(peers)
+
+    def _tick_if_quiet(self, now: float) -> Tick | None:
+        """Record cluster time in the log if tasks wait and nothing else writes entries.
+
+        A new leader continues from the time of the last entry. Without these entries, a change of
+        leader would reset the age of the waiting tasks just when no worker is running.
+        """
+        if now < self._quiet_until:
+            return None
+        self._quiet_until = now + QUIET_SECONDS
+        before, self._quiet_index = self._quiet_index, self._machine.applied_index
+        if before != self._quiet_index:
+            return None
+        return Tick() if dict(self._machine.answer(Count()).by_status)[TaskStatus.PENDING] else None
 
     def _suspension(self, now: float) -> Command[Any] | None:
         for node, is_suspended in self._machine.worker_nodes.items():

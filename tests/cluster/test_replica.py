@@ -20,6 +20,7 @@ from quorate.cluster.errors import (
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft.storage import Directory, Draft
 from quorate.cluster.replica import Replica
+from quorate.cluster.replication import maintenance
 from quorate.cluster.replication.event_stream import From
 from quorate.cluster.replication.status import Role
 from quorate.cluster.results import Consistency
@@ -42,6 +43,26 @@ async def test_a_command_is_answered_on_whichever_node_it_was_proposed(
         committed = await replica.propose(command)
         assert isinstance(committed.reply, Submitted)
         assert committed.reply.tasks[0].task_id == command.tasks[0].id
+
+
+@pytest.mark.parametrize("is_waiting", [True, False])
+async def test_an_idle_leader_records_the_time_only_while_tasks_wait(
+    cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, is_waiting: bool
+) -> None:
+    monkeypatch.setattr(maintenance, "QUIET_SECONDS", 0.01)
+    leader = (await cluster(1)).leader()
+    command = a_task()
+    await leader.propose(command)
+    if not is_waiting:
+        await leader.propose(Cancel(command.tasks[0].id))
+    since_ms = leader.machine.cluster_time_ms
+
+    async def has_time_passed() -> bool:
+        logged_ms = leader.machine.cluster_time_ms
+        return (logged_ms if is_waiting else leader.cluster_now_ms()) > since_ms + 600
+
+    await wait_until(has_time_passed, what="cluster time to pass", timeout_seconds=10)
+    assert (leader.machine.cluster_time_ms > since_ms + 400) == is_waiting
 
 
 async def test_a_read_on_any_node_sees_every_earlier_write(cluster: MakeCluster) -> None:
