@@ -50,10 +50,11 @@ class Caller(NamedTuple):
                 members={"roles": list(roles)},
             )
 
-    def check_queue(self, queue: str | None) -> None:
+    def check_queue(self, queue: str | None, *, advice: str = "") -> None:
         """Refuse the request unless the token is valid for the queue.
 
-        If *queue* is None, the token must be valid for all queues.
+        If *queue* is None, the token must be valid for all queues. *advice* is appended to the
+        error message.
 
         Raises:
             Problem: 403 naming the token's queues.
@@ -62,7 +63,7 @@ class Caller(NamedTuple):
             return
         valid = f"the token {self.name} is valid for these queues only: {', '.join(self.queues)}"
         wrong = "name one of them in `queue`" if queue is None else f"not for {queue}"
-        raise Problem("forbidden", f"{valid}; {wrong}")
+        raise Problem("forbidden", f"{valid}; {wrong}{advice}")
 
     def check_all_queues(self) -> None:
         """Refuse a caller whose token is not valid for all queues.

@@ -58,7 +58,7 @@ async def check_command(replica: Replica, caller: Caller, command: Command[Any])
                 caller.check_queue(_queue_of(replica, kind))
         case commands.Register(queues=queues):
             for queue in queues:
-                caller.check_queue(queue)
+                caller.check_queue(queue, advice=". Choose the worker's queues with --queues")
         case commands.CompleteBatch(results=results):
             for task_id, _, _ in results:
                 await check_task(replica, caller, task_id)

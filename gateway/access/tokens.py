@@ -166,8 +166,8 @@ def _texts(
             )
         if known is None and (not isinstance(each, str) or not _PATTERN.fullmatch(each)):
             raise ConfigurationError(
-                f"{field} of {name}: {each!r:.64} is not the name of a queue; * may stand"
-                " for any text"
+                f"{field} of {name}: {each!r:.64} is not the name of a queue: use up to 128"
+                " letters, digits and ._:- and begin with a letter or digit; * stands for any text"
             )
     return tuple(dict.fromkeys(given))
 

@@ -17,7 +17,7 @@ import msgpack
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.send_once import is_unauthorized, send_once, why_not
+from quorate.gateway.client.send_once import AnswerNotReceived, is_unauthorized, send_once, why_not
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import (
@@ -186,6 +186,8 @@ class Connection:
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             await session.close()
             reason = why_not(error, seconds=OPEN_SECONDS)
+            if isinstance(error, AnswerNotReceived):
+                reason = f"{reason} ({_tls_hint(url)})"
             raise Unreachable(url, reason, needs_token=is_unauthorized(error)) from None
         except BaseException:
             await session.close()
@@ -355,6 +357,13 @@ class Connection:
         for response in self._calls.values():
             if not response.done():
                 response.set_exception(lost)
+
+
+def _tls_hint(url: str) -> str:
+    """The usual mistake that makes a node close a connection before it has answered."""
+    if url.lower().startswith("https:"):
+        return "does it need a client certificate?"
+    return "should the URL begin with https://?"
 
 
 def _close_reason(message: aiohttp.WSMessage, socket: aiohttp.ClientWebSocketResponse) -> str:

@@ -48,7 +48,10 @@ class Credentials:
         """
         token = token or os.environ.get(TOKEN, "").strip() or None
         if token is not None and not (token.isascii() and token.isprintable() and " " not in token):
-            raise ConfigurationError(f"the token (or {TOKEN}) has an invalid character")
+            raise ConfigurationError(
+                f"the token (or {TOKEN}) has an invalid character: it must be printable ASCII"
+                " without spaces, and without the word Bearer"
+            )
         credentials = cls(
             token,
             _path(ca_file, CA_FILE),

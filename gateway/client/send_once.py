@@ -11,8 +11,12 @@ import os
 
 import aiohttp
 
+from quorate.gateway.client.credentials import CA_FILE, TOKEN
+
 _UNAUTHORIZED = 401
 _UNAVAILABLE = 503
+# OpenSSL's codes for a missing issuer or a self-signed certificate (`X509_V_ERR_…` in x509_vfy.h).
+_UNKNOWN_ISSUER = frozenset({2, 18, 19, 20, 21})
 
 
 class AnswerNotReceived(aiohttp.ClientConnectionError):
@@ -46,24 +50,39 @@ def why_not(error: BaseException, *, seconds: float) -> str:
     """Say why a connection or request failed; *seconds* is the timeout that it had."""
     if isinstance(error, TimeoutError):
         return f"timed out after {seconds:g} seconds"
-    if isinstance(error, aiohttp.WSServerHandshakeError) and error.status == _UNAVAILABLE:
-        return "it answered with HTTP 503: it is starting or stopping, or has too many clients"
-    if is_unauthorized(error):
-        return "it needs a valid token: set QUORATE_TOKEN, or pass the token to the client"
-    if isinstance(error, aiohttp.WSServerHandshakeError):
-        # Callers retry even after a 404: a proxy may send one while its nodes start.
-        return (
-            f"it answered with HTTP {error.status} and did not open a WebSocket:"
-            " it is not a node, or a proxy does not forward WebSockets"
-        )
     if isinstance(error, aiohttp.ClientResponseError):
-        return f"it answered with HTTP {error.status}"
+        return _why_refused(error)
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return "the host name cannot be resolved"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return f"its certificate is not trusted: {error.certificate_error}"
+        return why_untrusted(error)
     if isinstance(error, aiohttp.ClientConnectorSSLError):
         return "the TLS handshake failed: should the URL begin with http://?"
     if isinstance(error, OSError) and error.errno is not None:
         return os.strerror(error.errno).lower()
     return str(error) or type(error).__name__
+
+
+def why_untrusted(error: aiohttp.ClientConnectorCertificateError) -> str:
+    """Say why a server's certificate was refused."""
+    cause = error.certificate_error
+    reason = f"its certificate is not trusted: {getattr(cause, 'verify_message', cause)}"
+    if getattr(cause, "verify_code", None) in _UNKNOWN_ISSUER:
+        return f"{reason}; set {CA_FILE} to a file with the certificate of its authority"
+    return reason
+
+
+def _why_refused(error: aiohttp.ClientResponseError) -> str:
+    if error.status == _UNAUTHORIZED:
+        if error.request_info.headers.get("Authorization", "").startswith("Bearer "):
+            return "it refused the token, which is mistyped, was revoked, or is for another cluster"
+        return f"it needs a valid token: set {TOKEN}, or pass the token to the client"
+    if not isinstance(error, aiohttp.WSServerHandshakeError):
+        return f"it answered with HTTP {error.status}"
+    if error.status == _UNAVAILABLE:
+        return "it answered with HTTP 503: it is starting or stopping, or has too many clients"
+    # Callers retry even after a 404: a proxy may send one while its nodes start.
+    return (
+        f"it answered with HTTP {error.status} and did not open a WebSocket:"
+        " it is not a node, or a proxy does not forward WebSockets"
+    )

@@ -17,7 +17,7 @@ import aiohttp
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import MemberStatus
 from quorate.gateway.access.peers import Peers
-from quorate.gateway.client.send_once import send_once
+from quorate.gateway.client.send_once import send_once, why_untrusted
 
 ANSWER_SECONDS = 1.0  # How long a node may take to answer.
 _ANY_HOST = ("0.0.0.0", "::")  # noqa: S104 - Nodes that listen on all addresses announce these.
@@ -111,7 +111,7 @@ async def _ask(
     except TimeoutError:
         error = f"it did not answer within {ANSWER_SECONDS:g} s"
     except aiohttp.ClientConnectorCertificateError as refusal:
-        error = f"its certificate is not trusted: {refusal.certificate_error}"
+        error = why_untrusted(refusal)
     except aiohttp.ClientConnectorError as refusal:
         number = refusal.os_error.errno
         reason = os.strerror(number).lower() if number else str(refusal.os_error)

@@ -226,7 +226,7 @@ class TaskWorker:
                 await self._until(lambda: session.has_left)
         except TimeoutError:
             log.warning(
-                "deregistration failed: no node answered within %g s; the session will expire",
+                "deregistration failed: no node confirmed it within %g s; the session will expire",
                 LEAVE_TIMEOUT_SECONDS,
             )
         else:

@@ -85,7 +85,13 @@ async def test_a_client_trusts_the_authority_that_it_is_given(secured: Secured) 
                 break
 
     async with Client(secured.url, patience_seconds=0) as client:
-        with pytest.raises(NoQuorum, match="its certificate is not trusted"):
+        with pytest.raises(NoQuorum, match=r"is not trusted: .*; set QUORATE_CA_FILE"):
+            await client.submit("a", 1)
+
+
+async def test_a_client_that_speaks_plain_http_is_told_to_use_https(secured: Secured) -> None:
+    async with Client(secured.url.replace("https:", "http:"), patience_seconds=0) as client:
+        with pytest.raises(NoQuorum, match="should the URL begin with https://"):
             await client.submit("a", 1)
 
 

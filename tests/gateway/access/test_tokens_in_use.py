@@ -30,6 +30,18 @@ async def test_a_client_needs_a_token(guarded: Guarded) -> None:
             await client.submit("a", 1)
 
 
+async def test_a_wrong_token_is_not_reported_as_a_missing_one(guarded: Guarded) -> None:
+    async with Client(guarded.url, token=guarded.issue("typed", ["submit"]) + "x") as client:
+        with pytest.raises(Unauthorized, match="refused the token, which is mistyped"):
+            await client.submit("a", 1)
+
+
+async def test_a_worker_with_too_many_queues_is_told_how_to_choose(guarded: Guarded) -> None:
+    async with Client(guarded.url, token=guarded.issue("few", ["work"], ["billing.*"])) as client:
+        with pytest.raises(Forbidden, match=r"not for default\. .* --queues"):
+            await client.call("register", {"queues": ["billing.eu", "default"]})
+
+
 async def test_the_environment_has_the_token_of_a_client(
     guarded: Guarded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
