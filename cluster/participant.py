@@ -38,8 +38,6 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
-_CHECK_SECONDS = 0.01  # The minimum interval between checks that need not run on every tick.
-
 
 class Participant:
     """One node's replica of the state machine. It runs on the event loop that started it.
@@ -76,7 +74,9 @@ class Participant:
         self._upgrade = _open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
         self._read_index = ReadIndex(driver)
-        self._applied_waiters = AppliedWaiters(lambda: driver.engine.applied_index)
+        self._applied_waiters = AppliedWaiters(
+            lambda: self._engine.applied_index, driver.after_tick
+        )
         self._watches = Watches(machine)
         self._backlog = _open_backlog(settings)
         self._leading = _open_leading(
@@ -97,7 +97,6 @@ class Participant:
         self._leadership: tuple[object, ...] = ()
         self._was_serving = False
         self._applied_term = 0
-        self._next_checks_at = 0.0
 
     @classmethod
     async def start(cls, settings: ReplicaSettings, host: Host | None = None) -> Self:
@@ -188,18 +187,12 @@ class Participant:
                 self._leading.begin()
                 self._schedule_planner.begin()
                 self._maintenance.begin()
-                self._next_checks_at = 0.0
-        self._read_index.advance()
-        self._membership_changes.moved()
-        self._applied_waiters.moved()
-        if self._loop.time() >= self._next_checks_at:
-            self._check_regularly()
+                self.timer_fired()  # A new cluster raises its version without waiting.
         if self._was_serving:
             self._leading.plan_tick()
             self._schedule_planner.look()
 
-    def _check_regularly(self) -> None:
-        self._next_checks_at = self._loop.time() + _CHECK_SECONDS
+    def timer_fired(self) -> None:
         self._snapshots.consider()
         self._upgrade.look()
         if self._was_serving:

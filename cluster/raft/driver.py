@@ -39,6 +39,7 @@ from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
 Outbox = list[tuple[PeerConnection, Message]]
 
 _TIMER_RESOLUTION_SECONDS = 0.001  # uvloop's timers can fire this much too early.
+_TIMER_SECONDS_MAX = 0.1  # A long election timeout must not delay `timer_fired`.
 
 
 class DriverHooks(Protocol):
@@ -49,6 +50,9 @@ class DriverHooks(Protocol):
 
     def engine_moved(self) -> None:
         """Called after each tick. The leader, connections or applied index may have changed."""
+
+    def timer_fired(self) -> None:
+        """Called at least ten times a second, for periodic work that no request waits for."""
 
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
@@ -101,13 +105,13 @@ class Driver:
         self._timing = timing
         self._outbox: Outbox = []
         self._outbox_bytes: dict[PeerConnection, int] = {}  # Bytes of log entries in the outbox.
-        self._is_writing = False
-        self._written_at = 0.0
+        self._is_writing, self._written_at = False, 0.0
         self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
-        self._writer: asyncio.Future[None] | None = None
+        self._writer: asyncio.Future[None] | None = None  # Done when the last write has ended.
         self._timer: asyncio.TimerHandle | None = None
         self._batch_timer: asyncio.TimerHandle | None = None
+        self._observers: dict[Callable[[], None], None] = {}  # See `after_tick`.
         self._addresses = dict(addresses)
         self._learners: dict[str, str] = {}
         self._is_new = not log.last_index
@@ -167,6 +171,10 @@ class Driver:
         """Schedule a tick for the next event-loop iteration, unless one is already scheduled."""
         if self._scheduled is None and not self.is_stopped:
             self._scheduled = self._loop.call_soon(self.turn)
+
+    def after_tick(self, observer: Callable[[], None]) -> None:
+        """Call *observer* once, after the next tick, even if it is passed several times."""
+        self._observers[observer] = None
 
     @property
     def leader_connection(self) -> PeerConnection | None:
@@ -280,13 +288,14 @@ class Driver:
     def _on_timer(self) -> None:
         if self.is_stopped:
             return  # After a failure this node stays silent, so that the other members notice.
-        self._timer = self._loop.call_later(self._timing.heartbeat / 3, self._on_timer)
+        seconds = min(self._timing.heartbeat / 3, _TIMER_SECONDS_MAX)
+        self._timer = self._loop.call_later(seconds, self._on_timer)
         if self._is_writing:
             self.engine.mind_the_disk(self._loop.time() - self._written_at)
         self._log.evict(self.engine.applied_index)
-        self.turn()
+        self.turn(is_periodic=True)
 
-    def turn(self) -> None:
+    def turn(self, *, is_periodic: bool = False) -> None:
         """Tick now, and cancel any tick that `wake` scheduled. Must not be called from a hook."""
         if self._scheduled is not None:
             self._scheduled.cancel()
@@ -302,6 +311,12 @@ class Driver:
             if self.engine.apply_committed(self._hooks.apply):
                 self.wake()
             self._hooks.engine_moved()
+            if self._observers:
+                observers, self._observers = self._observers, {}
+                for observer in observers:
+                    observer()
+            if is_periodic:
+                self._hooks.timer_fired()
             self._plan_batch()
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
             self.fail(error)
@@ -336,32 +351,26 @@ class Driver:
             _deliver([each for each in outbox if each[1]["type"] in AHEAD])
             outbox = [each for each in outbox if each[1]["type"] not in AHEAD]
             reach("driver.after_delivery_ahead")
-        self._writer = run_on(self._log_thread, partial(self._log.write, generation))
-        self._writer.add_done_callback(partial(self._written, generation, outbox))
+        write = partial(self._log.write, generation)
+        run_on(self._log_thread, write, partial(self._written, generation, outbox))
+        self._writer = self._loop.create_future()
 
-    def _written(
-        self,
-        generation: Generation,
-        outbox: Outbox,
-        writer: asyncio.Future[None],
-    ) -> None:
+    def _written(self, generation: Generation, outbox: Outbox, error: BaseException | None) -> None:
         """Once *generation* is written, send the messages and apply the entries that awaited it."""
-        try:
-            writer.result()
-        except OSError as error:
-            self.fail(StorageError(f"cannot write the log: {error}"))
-            return
-        except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
-            self.fail(error)
+        assert self._writer is not None
+        self._writer.set_result(None)
+        if error is not None:
+            is_disk = isinstance(error, OSError)
+            self.fail(StorageError(f"cannot write the log: {error}") if is_disk else error)
             return
         reach("driver.after_durable")
         self._log.written(generation)
         self._is_writing = False
         try:
             _deliver(outbox)
-        except WireError as error:
+        except WireError as unsent:
             # A peer may wait forever for the message that was not sent, so this node must stop.
-            self.fail(error)
+            self.fail(unsent)
             return
         reach("driver.after_durable_delivery")
         if self._outbox or self._log.is_dirty or self.engine.has_work:

@@ -1,21 +1,26 @@
 """A thread that does blocking work on files for an event loop, one job after another.
 
 Every write to the log runs on this thread, so the overhead of a job must be low. A
-`ThreadPoolExecutor` would need locks and a second future for each job.
+`ThreadPoolExecutor` would need locks and a second future for each job. The thread wakes the event
+loop through a pipe, because `call_soon_threadsafe` holds the GIL while it does so: the loop would
+wake up only to wait for the GIL.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import os
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
-from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-_Job = tuple[Callable[[], object], asyncio.Future[object]]
+# Gets a job's exception, or None if the job succeeded. It is called on the event loop.
+Done = Callable[[BaseException | None], None]
+
+_WAKE_UPS_MAX = 4_096  # How many bytes are read from the pipe at once.
 
 
 class LogThread(Executor):
@@ -23,58 +28,93 @@ class LogThread(Executor):
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._jobs: SimpleQueue[_Job | None] = SimpleQueue()  # None ends the thread.
-        self._thread: threading.Thread | None = None  # Started when the first job is submitted.
+        self._jobs: SimpleQueue[tuple[Callable[[], object], Done] | None] = SimpleQueue()
+        self._finished: deque[tuple[Done, Exception | None]] = deque()
+        self._thread: threading.Thread | None = None  # Started with the first job.
         self._is_shut_down = False
 
-    def submit(self, fn: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
-        """Queue a job. The result is an asyncio future, so `run_in_executor` need not wrap it."""
+    def run(self, work: Callable[[], object], done: Done) -> None:
+        """Queue a job. This needs no future, and one event-loop iteration less than `submit`."""
         if self._is_shut_down:
             raise RuntimeError("the log thread was shut down")
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="log", daemon=True)
-            self._thread.start()
+            self._thread = self._start()
+        self._jobs.put((work, done))
+
+    def submit(self, fn: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
+        """Queue a job. The result is an asyncio future, so `run_in_executor` need not wrap it."""
         future = self._loop.create_future()
-        self._jobs.put((partial(fn, *args, **kwargs), future))
+        result = None
+
+        def work() -> None:
+            nonlocal result
+            if not future.cancelled():
+                result = fn(*args, **kwargs)
+
+        def done(error: BaseException | None) -> None:
+            if future.cancelled():
+                return
+            if error is None:
+                future.set_result(result)
+            else:
+                future.set_exception(error)
+
+        self.run(work, done)
         return future
 
-    def shutdown(self, wait: bool = True, **_options: bool) -> None:
-        """End the thread once it has finished the jobs that are already queued."""
+    def shutdown(self, *_arguments: bool, **_options: bool) -> None:
+        """Wait for the jobs that are already queued, report their results, and end the thread."""
         self._is_shut_down = True
-        self._jobs.put(None)
-        if wait and self._thread is not None:
-            self._thread.join()
-
-    def _run(self) -> None:
-        while (job := self._jobs.get()) is not None:
-            self._do(*job)
-            del job  # Free the job's data before the thread waits for the next job.
-
-    def _do(self, work: Callable[[], object], future: asyncio.Future[object]) -> None:
-        if future.cancelled():
+        thread, self._thread = self._thread, None
+        if thread is None:
             return
-        result = error = None
-        try:
-            result = work()
-        except Exception as raised:  # noqa: BLE001 - the future reports it.
-            error = raised
-        # `RuntimeError` means that the loop is closed, so nothing is waiting for the result.
-        with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(_finish, future, result, error)
+        self._jobs.put(None)
+        thread.join()
+        self._loop.remove_reader(self._wake_ups)
+        os.close(self._wake_ups)
+        self._report()
+
+    def _start(self) -> threading.Thread:
+        self._wake_ups, waking = os.pipe()
+        os.set_blocking(self._wake_ups, False)
+        self._loop.add_reader(self._wake_ups, self._on_wake_up)
+        thread = threading.Thread(target=self._serve, args=(waking,), name="log", daemon=True)
+        thread.start()
+        return thread
+
+    def _serve(self, waking: int) -> None:
+        while (job := self._jobs.get()) is not None:
+            self._finished.append((job[1], _error_of(job[0])))
+            del job  # Free the job's data before the thread waits for the next job.
+            os.write(waking, b"!")
+        os.close(waking)
+
+    def _on_wake_up(self) -> None:
+        # Report before reading, because the read gives the GIL to the other thread. Then report
+        # again, because the read may have taken the wake-up of a newer job.
+        self._report()
+        os.read(self._wake_ups, _WAKE_UPS_MAX)
+        if self._finished:
+            self._report()
+
+    def _report(self) -> None:
+        while self._finished:
+            done, error = self._finished.popleft()
+            done(error)
 
 
-def run_on(thread: Executor, work: Callable[[], None]) -> asyncio.Future[None]:
-    """Run *work* on *thread*. For a `LogThread`, bypass `run_in_executor` and its slow checks."""
+def run_on(thread: Executor, work: Callable[[], None], done: Done) -> None:
+    """Run *work* on *thread*, and then *done* on the event loop."""
     if isinstance(thread, LogThread):
-        future: asyncio.Future[None] = thread.submit(work)
-        return future
-    return asyncio.get_running_loop().run_in_executor(thread, work)
-
-
-def _finish(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
-    if future.cancelled():
-        return
-    if error is None:
-        future.set_result(result)
+        thread.run(work, done)
     else:
-        future.set_exception(error)
+        future = asyncio.get_running_loop().run_in_executor(thread, work)
+        future.add_done_callback(lambda _future: done(future.exception()))
+
+
+def _error_of(work: Callable[[], object]) -> Exception | None:
+    try:
+        work()
+    except Exception as error:  # noqa: BLE001 - the job's callback gets it.
+        return error
+    return None

@@ -104,10 +104,6 @@ class MembershipChanges:
         """As the leader, start a leadership transfer to the first member in *to* that can lead."""
         self._run(self._transfer_to_first(to))
 
-    def moved(self) -> None:
-        """Wake the tasks that wait for a change of the engine's state."""
-        self._moved.set()
-
     def message(self, peer: str, content: list[Any]) -> None:
         """Process a request or an answer from *peer*.
 
@@ -196,7 +192,7 @@ class MembershipChanges:
         await self._until_sure()
         if node_id == self._adding:
             self._adding = None
-            self.moved()
+            self._moved.set()
             return
         if engine.configuration.member(node_id) is None:
             raise MemberUnknown(f"{node_id} is not a member")
@@ -301,6 +297,7 @@ class MembershipChanges:
     async def _until(self, holds: Callable[[], object]) -> None:
         while not holds():
             self._moved.clear()
+            self._driver.after_tick(self._moved.set)
             await self._moved.wait()
 
     def _run(self, work: Coroutine[Any, Any, None]) -> None:

@@ -22,10 +22,13 @@ WAITING_MAX = 20_000
 
 
 class AppliedWaiters:
-    """Callers that wait until this node has applied an index."""
+    """Callers that wait until this node has applied an index. *after_tick* is the driver's."""
 
-    def __init__(self, applied_index: Callable[[], int]) -> None:
+    def __init__(
+        self, applied_index: Callable[[], int], after_tick: Callable[[Callable[[], None]], None]
+    ) -> None:
         self._applied_index = applied_index
+        self._after_tick = after_tick
         self._loop = asyncio.get_running_loop()
         # A heap, in which the caller with the lowest index comes first.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -46,6 +49,7 @@ class AppliedWaiters:
         future: asyncio.Future[None] = self._loop.create_future()
         self._waits += 1
         heapq.heappush(self._waiting, (index, self._waits, future))
+        self._after_tick(self._wake)
         try:
             async with asyncio.timeout_at(deadline):
                 await future
@@ -57,7 +61,7 @@ class AppliedWaiters:
             if future.cancelled():
                 self._give_up()
 
-    def moved(self) -> None:
+    def _wake(self) -> None:
         """Wake the callers that wait for an index that this node has now applied."""
         applied = self._applied_index()
         while self._waiting and self._waiting[0][0] <= applied:
@@ -66,6 +70,8 @@ class AppliedWaiters:
                 self._given_up -= 1
             else:
                 future.set_result(None)
+        if self._waiting:
+            self._after_tick(self._wake)
 
     def _give_up(self) -> None:
         """Count a cancelled waiter. Once most waiters are cancelled, remove the cancelled ones."""
@@ -157,6 +163,7 @@ class ReadIndex:
             self._round = None
         for readers in asked:
             self._waiting |= {reader: None for reader in readers if not _has_gone(reader)}
+        self._driver.after_tick(self.advance)
 
     def peer_disconnected(self, peer: str) -> None:
         """Drop the requests of *peer*: it repeats them over its next connection."""
@@ -175,10 +182,14 @@ class ReadIndex:
         If reads are waiting, a leader starts a new round for them, and a follower asks the leader
         for the read index.
         """
-        engine = self._driver.engine
         self._end_round()
-        if not self._waiting:
-            return
+        if self._waiting:
+            self._confirm_waiting()
+        if self._waiting or self._round is not None:
+            self._driver.after_tick(self.advance)
+
+    def _confirm_waiting(self) -> None:
+        engine = self._driver.engine
         if engine.is_serving:
             if self._round is None:
                 readers = self._take_waiting()

@@ -16,11 +16,15 @@ class Node:
 
     def __init__(self) -> None:
         self.applied_index = 0
-        self.waiters = AppliedWaiters(lambda: self.applied_index)
+        self.observers = set()
+        self.waiters = AppliedWaiters(lambda: self.applied_index, self.observers.add)
 
     def apply(self, index: int) -> None:
         self.applied_index = index
-        self.waiters.moved()
+        observers = list(self.observers)
+        self.observers.clear()
+        for observer in observers:
+            observer()
 
 
 @pytest.fixture

@@ -123,6 +123,24 @@ async def test_only_an_acknowledgement_that_changes_nothing_calls_for_no_turn(
     assert engine.receive(peers[0], ack | {"next_node_idx": index + 2})
 
 
+async def test_an_observer_is_called_once_after_the_next_tick(group: MakeGroup) -> None:
+    leader = await (await group(1)).leader()
+    calls = []
+
+    def observe() -> None:
+        calls.append(leader.timers)
+
+    before = leader.timers
+    leader.driver.after_tick(observe)
+    leader.driver.after_tick(observe)
+    leader.driver.turn()
+    leader.driver.turn()
+
+    assert calls == [before]
+    assert leader.timers == before  # Only the timer's ticks do the periodic work.
+    await leader.until(lambda: leader.timers > before)
+
+
 async def test_a_leader_that_has_failed_is_followed_no_longer(group: MakeGroup) -> None:
     members = await group(3)
     leader = await members.leader()
