@@ -24,8 +24,8 @@ from quorate.gateway.client.urls import parse_urls, without_password
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import SECONDS_MAX, Number, client_options
 from quorate.node.commands.output import as_json
-from quorate.node.commands.shell import execute
 from quorate.node.local.cluster import wait_until
+from quorate.node.shell import execute
 
 PLACES = ("{id}", "{host}")
 NODES_MIN = 3  # With fewer nodes, no majority is left while one restarts.

@@ -81,6 +81,12 @@ async def test_a_read_does_not_wait_for_the_disk_of_a_leader(cluster: MakeCluste
     nodes = await cluster(3)
     leader = nodes.leader()
     engine = leader._engine
+
+    async def is_upgraded() -> bool:
+        return not leader.status().is_upgrade_pending
+
+    # A new leader writes entries of its own. One of them must not be mistaken for the test's write.
+    await wait_until(is_upgraded, what="the first entries", timeout_seconds=10)
     synced = threading.Event()
     leader._log_thread.submit(synced.wait, 30)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.commands.shell import CommandFailed, execute
+from quorate.node.shell import CommandFailed, execute
 
 
 async def test_a_command_that_takes_too_long_is_an_error() -> None:
