@@ -38,6 +38,10 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
+# The minimum interval between checks that need not run on every tick. They must not run on a timer
+# alone: a busy leader can propose a command only in the tick that has applied its previous one.
+_CHECK_SECONDS = 0.01
+
 
 class Participant:
     """One node's replica of the state machine. It runs on the event loop that started it.
@@ -97,6 +101,7 @@ class Participant:
         self._leadership: tuple[object, ...] = ()
         self._was_serving = False
         self._applied_term = 0
+        self._next_checks_at = 0.0
 
     @classmethod
     async def start(cls, settings: ReplicaSettings, host: Host | None = None) -> Self:
@@ -187,12 +192,15 @@ class Participant:
                 self._leading.begin()
                 self._schedule_planner.begin()
                 self._maintenance.begin()
-                self.timer_fired()  # A new cluster raises its version without waiting.
+                self._next_checks_at = 0.0
+        if self._loop.time() >= self._next_checks_at:
+            self._check_regularly()
         if self._was_serving:
             self._leading.plan_tick()
             self._schedule_planner.look()
 
-    def timer_fired(self) -> None:
+    def _check_regularly(self) -> None:
+        self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._snapshots.consider()
         self._upgrade.look()
         if self._was_serving:

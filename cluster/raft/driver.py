@@ -39,7 +39,6 @@ from quorate.cluster.transport.wire import Channel, Greeting, pack_frame
 Outbox = list[tuple[PeerConnection, Message]]
 
 _TIMER_RESOLUTION_SECONDS = 0.001  # uvloop's timers can fire this much too early.
-_TIMER_SECONDS_MAX = 0.1  # A long election timeout must not delay `timer_fired`.
 
 
 class DriverHooks(Protocol):
@@ -50,9 +49,6 @@ class DriverHooks(Protocol):
 
     def engine_moved(self) -> None:
         """Called after each tick. The leader, connections or applied index may have changed."""
-
-    def timer_fired(self) -> None:
-        """Called at least ten times a second, for periodic work that no request waits for."""
 
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
@@ -288,14 +284,13 @@ class Driver:
     def _on_timer(self) -> None:
         if self.is_stopped:
             return  # After a failure this node stays silent, so that the other members notice.
-        seconds = min(self._timing.heartbeat / 3, _TIMER_SECONDS_MAX)
-        self._timer = self._loop.call_later(seconds, self._on_timer)
+        self._timer = self._loop.call_later(self._timing.heartbeat / 3, self._on_timer)
         if self._is_writing:
             self.engine.mind_the_disk(self._loop.time() - self._written_at)
         self._log.evict(self.engine.applied_index)
-        self.turn(is_periodic=True)
+        self.turn()
 
-    def turn(self, *, is_periodic: bool = False) -> None:
+    def turn(self) -> None:
         """Tick now, and cancel any tick that `wake` scheduled. Must not be called from a hook."""
         if self._scheduled is not None:
             self._scheduled.cancel()
@@ -315,8 +310,6 @@ class Driver:
                 observers, self._observers = self._observers, {}
                 for observer in observers:
                     observer()
-            if is_periodic:
-                self._hooks.timer_fired()
             self._plan_batch()
         except Exception as error:  # noqa: BLE001 - after a bug the state cannot be trusted.
             self.fail(error)

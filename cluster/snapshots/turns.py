@@ -64,6 +64,7 @@ class SnapshotTurns:
                 self.has_turn = self.reported == WAITING
             case _:
                 raise WireError(f"invalid message about snapshot scheduling: {content!r:.80}")
+        self._driver.wake()
 
     def _tell_leader(self, stage: str) -> None:
         leader = self._driver.leader_connection

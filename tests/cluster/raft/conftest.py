@@ -38,7 +38,6 @@ class Member:
         self.applied: list[tuple[int, int, bytes]] = []
         self.failure: BaseException | None = None
         self.heard: list[Any] = []
-        self.timers = 0
         self.moved = asyncio.Event()
         self.storage = Directory(data / node_id)
         identity = claim(self.storage, node_id=node_id, incarnation=secrets.token_hex(8))
@@ -71,9 +70,6 @@ class Member:
 
     def engine_moved(self) -> None:
         self.moved.set()
-
-    def timer_fired(self) -> None:
-        self.timers += 1
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         self.heard.append((peer, channel, content))
