@@ -104,7 +104,7 @@ class Driver:
         self._is_writing, self._written_at = False, 0.0
         self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
-        self._writer: asyncio.Future[None] | None = None  # Done when the last write has ended.
+        self._writer: asyncio.Future[None] | None = None  # Completes when the latest write ends.
         self._timer: asyncio.TimerHandle | None = None
         self._batch_timer: asyncio.TimerHandle | None = None
         self._observers: dict[Callable[[], None], None] = {}  # See `after_tick`.

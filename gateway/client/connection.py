@@ -360,7 +360,7 @@ class Connection:
 
 
 def _tls_hint(url: str) -> str:
-    """The usual mistake that makes a node close a connection before it has answered."""
+    """Suggest why a node may have closed the connection without a response."""
     if url.lower().startswith("https:"):
         return "does it need a client certificate?"
     return "should the URL begin with https://?"
