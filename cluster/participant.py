@@ -38,9 +38,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
-# The minimum interval between checks that need not run on every tick. They must not run on a timer
-# alone: a busy leader can propose a command only in the tick that has applied its previous one.
-_CHECK_SECONDS = 0.01
+_CHECK_SECONDS = 0.01  # The usual interval between checks that need not run on every tick.
 
 
 class Participant:
@@ -176,6 +174,8 @@ class Participant:
                 self._proposals.committed(group.request, applied.replies[start:stop], index, term)
             elif group.origin == NOBODY:
                 self._leading.own_applied()
+                # Let the checks propose first. On a busy leader, timers would always be faster.
+                self._next_checks_at = 0.0
             start = stop
         self._watches.push(applied.events)
 

@@ -83,8 +83,8 @@ class Maintenance:
             or self._suspension(now)
             or self._tick_if_quiet(now)
         )
-        if decision is not None:
-            self._leading.decide(decision)
+        if decision is not None and not self._leading.decide(decision):
+            self._looks_next = now  # Try again as soon as the leader's previous command is applied.
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""

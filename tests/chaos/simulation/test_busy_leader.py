@@ -1,0 +1,59 @@
+"""A leader whose timers always have a command on its way still maintains the workers."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from quorate.cluster.replication.maintenance import SILENCE_SECONDS
+from quorate.cluster.state_machine.commands import Register, Submit
+from quorate.cluster.state_machine.new_task import NewTask
+from tests.chaos.simulation.findings_stage import Stage
+
+# The leader needs one check, and at most two commits of about 0.1 s each.
+REACTION_SECONDS = 0.5
+
+
+@pytest.fixture(params=range(5))
+def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
+    made = Stage(request.param, latency=(0.04, 0.05))
+    yield made
+    made.close()
+
+
+def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
+    leader = stage.form()
+    follower = stage.others(leader)[0]
+    machine = leader.replica.machine
+    register = Register("worker", "worker", ("other",), (), (), 1, follower.name)
+    stage.call(follower, lambda replica: replica.propose(register))
+    stage.wait(lambda: machine.worker_nodes == {follower.name: False}, within=2.0)
+    # Tasks become due faster than the leader can commit, for ten seconds.
+    tasks = tuple(
+        NewTask.of(f"task-{ms}", "echo", b"", "text/plain", delay_ms=ms)
+        for ms in range(20, 10_000, 20)
+    )
+    stage.call(leader, lambda replica: replica.propose(Submit(tasks)))
+    stage.run(0.5)
+
+    follower.kill()
+    assert _happens_under_load(
+        stage,
+        leader,
+        lambda: machine.worker_nodes[follower.name],
+        SILENCE_SECONDS + REACTION_SECONDS,
+    )
+    follower.start()
+    stage.wait(lambda: follower.name in leader.replica._driver.mesh.connections, within=3.0)
+
+    assert _happens_under_load(
+        stage, leader, lambda: not machine.worker_nodes[follower.name], REACTION_SECONDS
+    )
+
+
+def _happens_under_load(stage, leader, holds, seconds) -> bool:
+    """Like `Stage.happens`, while submissions make the leader tick every few milliseconds."""
+    until = stage.world.now + seconds
+    while not holds() and stage.world.now < until:
+        stage.submit(leader, f"load-{len(stage.fates)}")
+        stage.run(0.003)
+    return holds()
