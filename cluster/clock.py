@@ -64,6 +64,13 @@ class MajorityClock:
         self._asked_ms = None
         return True
 
+    def may_be_behind(self) -> bool:
+        """Whether `follow` may soon jump forward: a majority's clocks are ahead, or not known."""
+        if self._machine.version < DATES_FROM:
+            return False
+        agreed = self.agreed()
+        return agreed is None or _distance_ms(self._date_ms(), agreed) < -TOLERANCE_MS
+
     def decision(self) -> SetCalendar | None:
         """Return a command to correct the calendar offset if a majority's clocks were set back."""
         error_ms = self._confirmed_error_ms()
@@ -102,6 +109,9 @@ class MajorityClock:
             and bounds.earliest_ms < agreed.latest_ms + FAR_OFF_MS
         ]
 
+    def _date_ms(self) -> int:
+        return self.now_ms() + self._machine.calendar_offset_ms
+
     def _calendar_ms(self) -> int:
         """This host's wall time, clamped to the range that a majority's clocks agree on."""
         own_ms = self._wall_ms()
@@ -116,7 +126,7 @@ class MajorityClock:
         """
         if self._machine.version < DATES_FROM:
             return 0
-        date_ms = self.now_ms() + self._machine.calendar_offset_ms
+        date_ms = self._date_ms()
         if abs(_distance_ms(date_ms, self.agreed())) <= TOLERANCE_MS:
             self._asked_ms = None
             return 0

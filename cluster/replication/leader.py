@@ -6,7 +6,9 @@ until it is ready to serve. If too many commands are not applied yet, the leader
 commands, submissions first (`admission.py`).
 
 The leader gives each entry two timestamps. *Cluster time* continues from the last value in the log,
-so it does not advance while there is no leader. *Wall time* comes from `clock.py`.
+so it does not advance while there is no leader. *Wall time* comes from `clock.py`. A new leader
+appends no command until its wall time includes the time that has passed since the last entry.
+Otherwise, the jump forward would cut short the delays and lifetimes of the first new tasks.
 """
 
 from __future__ import annotations
@@ -33,6 +35,7 @@ NOBODY = ""  # The `origin` of commands that the leader generates itself, such a
 HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartbeats.
 COMMITTED_REMEMBERED_MAX = 10_000  # How many commit latencies are kept. They take about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
+_CLOCK_POLL_SECONDS = 0.002  # How often a new leader checks for the other members' clock readings.
 
 
 class Handed(NamedTuple):
@@ -84,6 +87,8 @@ class Leading:
         self._begun_term = 0
         self._clock_base_ms = 0
         self._clock_start = 0.0
+        self._is_clock_behind = False  # Whether this term's wall time has yet to catch up.
+        self._is_polling_clock = False
         self._timer: asyncio.TimerHandle | None = None
         self._planned: Deadline | None = None  # The deadline that the timer is set to.
         # The applied index when the timer was set; -1 makes `plan_tick` set the timer again.
@@ -102,6 +107,7 @@ class Leading:
             return
         self._begun_term = self._engine.term
         self._clock.begin()
+        self._is_clock_behind = True
         self._clock_base_ms = self._machine.cluster_time_ms
         self._clock_start = self._loop.time()
         self._planned_index = -1
@@ -174,6 +180,8 @@ class Leading:
 
     def append_entries(self) -> None:
         """Append the accepted commands to the log, stamped with cluster time and wall time."""
+        if self._is_clock_behind and not self._catch_up_clock():
+            return
         while self._intake:
             size = commands = count = 0
             for _, _, packed in self._intake:
@@ -222,9 +230,10 @@ class Leading:
         if waits:
             self._timer = self._loop.call_later(max(0, min(waits)) / 1000, self._tick)
 
-    def replan(self) -> None:
-        """Make `plan_tick` set the timer again, after wall time jumped forward."""
-        self._planned, self._planned_index = None, -1
+    def follow_clock(self) -> None:
+        """Let wall time follow the members' clocks. After a jump, `plan_tick` resets the timer."""
+        if self._clock.follow():
+            self._planned, self._planned_index = None, -1
 
     def decide(self, command: Command[Any]) -> bool:
         """Propose a command that the leader generated, unless its previous one is not applied yet.
@@ -246,6 +255,19 @@ class Leading:
     def own_applied(self) -> None:
         """Record that the leader's own command was applied."""
         self._is_own_open = False
+
+    def _catch_up_clock(self) -> bool:
+        """Return whether wall time has caught up. If it has not, try to append again soon."""
+        self.follow_clock()
+        self._is_clock_behind = self._clock.may_be_behind()
+        if self._is_clock_behind and not self._is_polling_clock:
+            self._is_polling_clock = True
+            self._loop.call_later(_CLOCK_POLL_SECONDS, self._poll_clock)
+        return not self._is_clock_behind
+
+    def _poll_clock(self) -> None:
+        self._is_polling_clock = False
+        self._dispatch()
 
     def _tick(self) -> None:
         self._timer, self._planned_index = None, -1

@@ -70,8 +70,7 @@ class Maintenance:
         if now < self._looks_next:
             return
         self._looks_next = now + _LOOK_SECONDS
-        if self._clock.follow():
-            self._leading.replan()
+        self._leading.follow_clock()
         self._transfer_if_clock_is_wrong(now)
         for node, connection in self._driver.mesh.connections.items():
             self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)

@@ -70,6 +70,7 @@ UNSEEN = {
     "leaders-own-clock": _UNTIMED,
     "leases-cut-short": "leases end early, as they may",
     "older-copy-votes": _NOT_YET,
+    "outages-counted-late": _UNTIMED,
     "outages-not-counted": _UNTIMED,
     "expired-is-certain": _RARE,
     "forget-votes": _NOT_YET,

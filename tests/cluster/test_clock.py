@@ -159,3 +159,21 @@ async def test_a_cluster_of_old_rules_knows_no_calendar(cluster: MakeCluster) ->
 
     assert abs(node.machine.wall_time_ms - RealHost().wall_ms()) < MINUTE_MS
     assert node.machine.calendar_offset_ms == 0
+
+
+async def test_a_delay_that_is_submitted_right_after_an_outage_is_not_cut_short(
+    cluster: MakeCluster,
+) -> None:
+    nodes = await cluster(3, start=())
+    await start(nodes, 0, 0, 0)
+    for node_id in nodes.addresses:
+        await nodes.stop(node_id)
+    for node_id in nodes.addresses:
+        await nodes.start(node_id, host=WrongHost(HOUR_MS))
+
+    node1 = nodes.replicas["node1"]
+    command = delayed(delay_ms=30 * MINUTE_MS)
+    await node1.propose(command)
+    await until(node1, lambda: node1.machine.wall_time_ms > RealHost().wall_ms() + 59 * MINUTE_MS)
+
+    assert await status(node1, command.tasks[0].id) is TaskStatus.SCHEDULED

@@ -38,6 +38,15 @@ def _leaders_own_clock(stack: ExitStack) -> None:
 )
 def _outages_not_counted(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "follow", constant(False))
+    _outages_counted_late(stack)
+
+
+@planted(
+    "outages-counted-late",
+    removes="a new leader counts the time without a leader before it accepts a task",
+)
+def _outages_counted_late(stack: ExitStack) -> None:
+    replace(stack, MajorityClock, "may_be_behind", constant(False))
 
 
 @planted(

@@ -228,12 +228,13 @@ def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
     for other in wrong:
         other.host.skew_ms = 0
     if not wrong:
+        cluster.judge.clocks.note_skew(is_majority=False)
         node.host.skew_ms = int(milliseconds)
 
 
 def skew_all(cluster: Cluster, milliseconds: Argument) -> None:
     """Give every wall clock the same error. An error of 0 corrects them all."""
-    cluster.judge.were_clocks_wrong = True
+    cluster.judge.clocks.note_skew(is_majority=True)
     for node in cluster.nodes:
         node.host.skew_ms = int(milliseconds)
 

@@ -1,23 +1,59 @@
 """Checks that dates and delays are correct, even if a minority of the nodes has wrong clocks.
 
 The date is the state machine's wall time plus its calendar offset. It must never be ahead of the
-real (simulated) time, and delays must never end early. At the end of the run the date must be
-correct, even if there was no leader for some time. While the clocks of a majority are wrong, the
-cluster cannot know the correct time. After such a period, only the date at the end of the run is
-checked.
+real (simulated) time, and delays must never end early. If all clocks are correct, even a leader's
+first date must include the time without a leader. At the end of the run the date must be correct.
+While the clocks of a majority are wrong, the cluster cannot know the correct time. After such a
+period, only the date at the end of the run is checked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
 
+from quorate.chaos.simulation.hosts.clock import World
+from quorate.chaos.simulation.hosts.host import EPOCH_MS
+from quorate.cluster.raft.engine import Engine
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.machine import StateMachine
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 TOLERANCE_MS = 3_000  # With slow links, the state machine's clock can lag by this much.
 # How long the state machine's clock may stay wrong after the hosts' clocks are corrected.
 SETTLED_MS = 3_000
+
+
+class Reading(NamedTuple):
+    """The real time and the state of the hosts' clocks when an entry was first applied."""
+
+    real_ms: int
+    is_majority_right: bool  # Since the previous entry.
+    were_all_right: bool  # Since the start of the run.
+
+
+class HostClocks:
+    """Remembers during a run whether the hosts' wall clocks have been wrong."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._was_any_wrong = False
+        self._was_majority_wrong = False  # Since the last reading.
+
+    def note_skew(self, *, is_majority: bool) -> None:
+        """Record that a fault has set one clock, or the clocks of a majority."""
+        self._was_any_wrong = True
+        self._was_majority_wrong |= is_majority
+
+    def read(self, nodes: Iterable[SimulatedNode], engine: Engine | None) -> Reading:
+        """Return the reading for an entry that *engine* has just applied."""
+        members = [] if engine is None else [member.id for member in engine.configuration.members]
+        wrong = [each for each in nodes if each.name in members and each.host.skew_ms]
+        is_right = not self._was_majority_wrong and 2 * len(wrong) < len(members)
+        self._was_majority_wrong = False
+        return Reading(EPOCH_MS + int(self._world.now * 1_000), is_right, not self._was_any_wrong)
 
 
 class Moment(NamedTuple):
@@ -37,11 +73,17 @@ class Timekeeping:
         # The time since which a majority of the clocks has been correct.
         self._is_known_since_ms: int | None = None
         self._late_ms = 0
+        self._term_starts_ms: dict[int, int] = {}  # When each term's first entry was applied.
 
-    def after(self, real_ms: int, *, are_clocks_right: bool) -> Iterator[tuple[str, str]]:
-        """Check the time of the entry that was applied at *real_ms*."""
+    def note_term(self, term: int, reading: Reading) -> None:
+        """Record an entry of *term*. A leader serves only after its first entry is applied."""
+        self._term_starts_ms.setdefault(term, reading.real_ms)
+
+    def after(self, reading: Reading, *, term: int) -> Iterator[tuple[str, str]]:
+        """Check the time of the entry that the state machine has just applied."""
         machine = self._machine
-        if not are_clocks_right:
+        real_ms = reading.real_ms
+        if not reading.is_majority_right:
             self._was_unknowable = True
             self._is_known_since_ms = None
         elif self._is_known_since_ms is None:
@@ -50,6 +92,12 @@ class Timekeeping:
         self._late_ms = real_ms - date_ms
         if machine.version < DATES_FROM or self._was_unknowable:
             return
+        stale_ms = self._term_starts_ms[term] - date_ms
+        if reading.were_all_right and stale_ms > TOLERANCE_MS:
+            yield (
+                "a new leader's dates are current",
+                f"entry {machine.applied_index} is dated {stale_ms} ms before its term began",
+            )
         if self._base is None:
             if abs(self._late_ms) < TOLERANCE_MS:
                 self._base = Moment(real_ms, machine.wall_time_ms)

@@ -94,14 +94,14 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         waiting[read.index].append(number)
     for index in sorted(ledger):
         applied = ledger[index]
+        if applied.reading is not None:
+            timekeeping.note_term(applied.term, applied.reading)
         if applied.command is not None:
             promises.before()
             done = _apply(machine, index, applied)
             broken += promises.after(index, done.answered, done.events)
-            if applied.real_ms is not None:
-                broken += timekeeping.after(
-                    applied.real_ms, are_clocks_right=applied.are_clocks_right
-                )
+            if applied.reading is not None:
+                broken += timekeeping.after(applied.reading, term=applied.term)
             answered[index] = done.answered
             events += done.events
             accepted += _accepted_outcomes(done, tokens)

@@ -16,8 +16,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quorate.chaos.simulation.hosts.clock import World
-from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.chaos.simulation.hosts.network import Network
+from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
 from quorate.cluster.errors import StorageError
@@ -122,10 +122,7 @@ class Applied(NamedTuple):
     command: bytes | None
     state_hash: bytes
     node: str
-    # The real time at which the entry was applied, or None if a test built the log without a
-    # simulation.
-    real_ms: int | None = None
-    are_clocks_right: bool = True  # Whether a majority of the nodes had correct clocks.
+    reading: Reading | None = None  # None if a test built the log without a simulation.
 
 
 class Judge:
@@ -139,8 +136,7 @@ class Judge:
         # How often each notable event, such as a leadership transfer, occurred.
         self.happened: Counter[str] = Counter()
         self.calm = Calm(world, network)
-        # Whether most clocks have been wrong at any time since the newest entry was applied.
-        self.were_clocks_wrong = False
+        self.clocks = HostClocks(world)
         # For each node, the injected disk fault that allows the node to fail.
         self.excuses: dict[str, str] = {}
         self.nodes: list[SimulatedNode] = []
@@ -179,9 +175,8 @@ class Judge:
         known = self.ledger.get(index)
         if known is None:
             engine = engine_of(node)
-            real_ms = EPOCH_MS + int(self._world.now * 1_000)
-            are_right = self._are_clocks_right(engine)
-            self.ledger[index] = Applied(term, command, state_hash, node.name, real_ms, are_right)
+            reading = self.clocks.read(self.nodes, engine)
+            self.ledger[index] = Applied(term, command, state_hash, node.name, reading)
             self._committed_in[index] = term if engine is None else engine.term
             self._newest = max(self._newest, index)
             self._world.record(b"applied", state_hash)
@@ -197,14 +192,6 @@ class Judge:
                 "nodes have the same state at the same index",
                 f"{node.name} differs from {known.node} after entry {index}",
             )
-
-    def _are_clocks_right(self, engine: Engine | None) -> bool:
-        if self.were_clocks_wrong or engine is None:
-            self.were_clocks_wrong = False
-            return False
-        members = [member.id for member in engine.configuration.members]
-        wrong = [each for each in self.nodes if each.name in members and each.host.skew_ms]
-        return len(wrong) <= (len(members) - 1) // 2
 
     def configured(self, node: SimulatedNode, index: int, configuration: Configuration) -> None:
         if not self.members.agree(index, configuration):
