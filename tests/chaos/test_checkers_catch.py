@@ -24,7 +24,7 @@ KNOWN = {checker.name: checker for checker in CHECKERS}
 
 # `CAUGHT` pairs each bug with the checker that finds it. Changes to the nodes' behaviour can change
 # how many seeds are needed to find a bug.
-SEEDS_MAX = 60  # Bugs that need more seeds are not in this list.
+SEEDS_MAX = 30  # Bugs that need more seeds are not in this list.
 CAUGHT = (
     ("apply-beyond-durable", "total queue"),
     ("clock-read-in-apply", "replicas"),
