@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
-_CHECK_SECONDS = 0.01  # The usual interval between checks that need not run on every tick.
+_CHECK_SECONDS = 0.01  # The minimum interval between checks that need not run on every tick.
 
 
 class Participant:
@@ -173,9 +173,7 @@ class Participant:
             if group.origin == self._proposals.origin:
                 self._proposals.committed(group.request, applied.replies[start:stop], index, term)
             elif group.origin == NOBODY:
-                self._leading.own_applied()
-                # Let the checks propose first. On a busy leader, timers would always be faster.
-                self._next_checks_at = 0.0
+                self._leading.own_applied(group.request)
             start = stop
         self._watches.push(applied.events)
 

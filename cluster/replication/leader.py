@@ -18,6 +18,7 @@ import logging
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
+from enum import IntEnum
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
@@ -36,6 +37,18 @@ HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartb
 COMMITTED_REMEMBERED_MAX = 10_000  # How many commit latencies are kept. They take about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
 _CLOCK_POLL_SECONDS = 0.002  # How often a new leader checks for the other members' clock readings.
+
+
+class Duty(IntEnum):
+    """A source of commands that the leader generates itself. The value is their batch number.
+
+    Each duty has at most one command in flight, and no duty waits for another. If they took turns,
+    timers that are always due would starve the others.
+    """
+
+    TIMERS = 1
+    MAINTENANCE = 2
+    SCHEDULES = 3
 
 
 class Handed(NamedTuple):
@@ -93,7 +106,7 @@ class Leading:
         self._planned: Deadline | None = None  # The deadline that the timer is set to.
         # The applied index when the timer was set; -1 makes `plan_tick` set the timer again.
         self._planned_index = -1
-        self._is_own_open = False
+        self._busy: set[int] = set()  # The duties whose last command is not applied yet.
 
     def begin(self) -> None:
         """Start serving as the leader: resume cluster time, and extend every worker's session.
@@ -111,7 +124,7 @@ class Leading:
         self._clock_base_ms = self._machine.cluster_time_ms
         self._clock_start = self._loop.time()
         self._planned_index = -1
-        self._is_own_open = False
+        self._busy.clear()
         reach("leading.begins")
         begin = BeginTerm(
             self._engine.node_id,
@@ -213,7 +226,7 @@ class Leading:
 
     def plan_tick(self) -> None:
         """Set the timer to the state machine's next deadline, in either cluster or wall time."""
-        if self._is_own_open or self._planned_index == self._machine.applied_index:
+        if self.is_busy(Duty.TIMERS) or self._planned_index == self._machine.applied_index:
             return
         self._planned_index = self._machine.applied_index
         deadline = self._machine.next_deadline()
@@ -235,26 +248,25 @@ class Leading:
         if self._clock.follow():
             self._planned, self._planned_index = None, -1
 
-    def decide(self, command: Command[Any]) -> bool:
-        """Propose a command that the leader generated, unless its previous one is not applied yet.
+    def decide(self, duty: Duty, command: Command[Any]) -> bool:
+        """Propose a command for *duty*, unless its previous one is not applied yet.
 
         Returns whether it was proposed.
         """
-        if not self._engine.is_serving or self._is_own_open:
+        if not self._engine.is_serving or self.is_busy(duty):
             return False
-        self._is_own_open = True
-        self.add(NOBODY, 0, [codec.pack_command(command)])
+        self._busy.add(duty)
+        self.add(NOBODY, int(duty), [codec.pack_command(command)])
         self._dispatch()
         return True
 
-    @property
-    def is_own_open(self) -> bool:
-        """Whether a command that the leader generated is still waiting to be applied."""
-        return self._is_own_open
+    def is_busy(self, duty: Duty) -> bool:
+        """Whether the last command of *duty* is still waiting to be applied."""
+        return duty in self._busy
 
-    def own_applied(self) -> None:
-        """Record that the leader's own command was applied."""
-        self._is_own_open = False
+    def own_applied(self, number: int) -> None:
+        """Record that the leader's own command with this batch number was applied."""
+        self._busy.discard(number)
 
     def _catch_up_clock(self) -> bool:
         """Return whether wall time has caught up. If it has not, try to append again soon."""
@@ -272,7 +284,7 @@ class Leading:
     def _tick(self) -> None:
         self._timer, self._planned_index = None, -1
         reach("leading.before_tick_proposed")
-        self.decide(Tick())
+        self.decide(Duty.TIMERS, Tick())
 
     def _forget(self) -> None:
         """Drop accepted commands that are not appended, and reset the backlog."""

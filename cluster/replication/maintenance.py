@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.replication.leader import Leading
+from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.commands import Command, Resume, Suspend, Tick
@@ -82,8 +82,8 @@ class Maintenance:
             or self._suspension(now)
             or self._tick_if_quiet(now)
         )
-        if decision is not None and not self._leading.decide(decision):
-            self._looks_next = now  # Try again as soon as the leader's previous command is applied.
+        if decision is not None:
+            self._leading.decide(Duty.MAINTENANCE, decision)
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""

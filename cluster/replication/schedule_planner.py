@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.replication.leader import Leading
+from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
@@ -65,7 +65,7 @@ class SchedulePlanner:
 
     def look(self) -> None:
         """On the leader, schedule a planning step if there is work to do. Called often."""
-        if self._next_step is not None or self._leading.is_own_open:
+        if self._next_step is not None or self._leading.is_busy(Duty.SCHEDULES):
             return
         is_any = self._working or self._plans or self._machine.unplanned_schedules
         if is_any or self._compares_next is not None:
@@ -83,16 +83,16 @@ class SchedulePlanner:
 
     def _step(self) -> None:
         self._next_step = None
-        # Start no new work while a command of the leader is pending, because that command may
-        # already contain the plans.
-        if not self._leading.is_own_open:
+        # Start no new work while plans are in flight, because it would repeat them.
+        if not self._leading.is_busy(Duty.SCHEDULES):
             self._begin_work()
         until = self._loop.time() + _STEP_SECONDS
         while self._working and self._loop.time() <= until:
             version, work = next(iter(self._working.items()))
             del self._working[version]
             self._advance(version, work, until)
-        if self._plans and self._leading.decide(PlanSchedules(tuple(self._plans.values()))):
+        plans = tuple(self._plans.values())
+        if plans and self._leading.decide(Duty.SCHEDULES, PlanSchedules(plans)):
             self._plans.clear()
         if self._working:
             self._next_step = self._loop.call_later(_STEP_SECONDS, self._step)

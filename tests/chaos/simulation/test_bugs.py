@@ -28,7 +28,7 @@ SEEDS_MAX = 20
 # engine can change which seeds expose a bug.
 FIRST_SEEDS = {
     "commit-of-an-earlier-term": 2_120,
-    "one-step-backtracking": 3_000,
+    "one-step-backtracking": 3_030,
     "read-back-is-durable": 3_030,
 }
 

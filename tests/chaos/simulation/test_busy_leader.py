@@ -1,4 +1,4 @@
-"""A leader whose timers always have a command on its way still maintains the workers."""
+"""A leader whose timers always have a command on its way still does its other duties."""
 
 from collections.abc import Iterator
 
@@ -6,11 +6,13 @@ import pytest
 
 from quorate.cluster.replication.maintenance import SILENCE_SECONDS
 from quorate.cluster.state_machine.commands import Register, Submit
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.schedules.commands import PutSchedule
+from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from tests.chaos.simulation.findings_stage import Stage
 
-# The leader needs one check, and at most two commits of about 0.1 s each.
-REACTION_SECONDS = 0.5
+# The leader needs one check and one commit, which take up to 0.1 s each.
+REACTION_SECONDS = 0.4
 
 
 @pytest.fixture(params=range(5))
@@ -27,13 +29,7 @@ def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
     register = Register("worker", "worker", ("other",), (), (), 1, follower.name)
     stage.call(follower, lambda replica: replica.propose(register))
     stage.wait(lambda: machine.worker_nodes == {follower.name: False}, within=2.0)
-    # Tasks become due faster than the leader can commit, for ten seconds.
-    tasks = tuple(
-        NewTask.of(f"task-{ms}", "echo", b"", "text/plain", delay_ms=ms)
-        for ms in range(20, 10_000, 20)
-    )
-    stage.call(leader, lambda replica: replica.propose(Submit(tasks)))
-    stage.run(0.5)
+    _keep_timers_busy(stage, leader)
 
     follower.kill()
     assert _happens_under_load(
@@ -48,6 +44,32 @@ def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
     assert _happens_under_load(
         stage, leader, lambda: not machine.worker_nodes[follower.name], REACTION_SECONDS
     )
+
+
+def test_a_new_schedule_is_planned_in_time(stage: Stage) -> None:
+    leader = stage.form()
+    machine = leader.replica.machine
+    stage.wait(lambda: machine.version >= 3, within=2.0)
+    _keep_timers_busy(stage, leader)
+    definition = Definition(Timing(every_ms=1_000), b"", Kind("echo", "text/plain", schedule="s"))
+
+    put = stage.call(leader, lambda replica: replica.propose(PutSchedule("s", definition)))
+    stage.wait(lambda: put.is_acknowledged, within=1.0)
+
+    assert machine.unplanned_schedules
+    assert _happens_under_load(
+        stage, leader, lambda: not machine.unplanned_schedules, REACTION_SECONDS
+    )
+
+
+def _keep_timers_busy(stage, leader) -> None:
+    """For ten seconds, let tasks become due faster than the leader can commit."""
+    tasks = tuple(
+        NewTask.of(f"task-{ms}", "echo", b"", "text/plain", delay_ms=ms)
+        for ms in range(20, 10_000, 20)
+    )
+    stage.call(leader, lambda replica: replica.propose(Submit(tasks)))
+    stage.run(0.5)
 
 
 def _happens_under_load(stage, leader, holds, seconds) -> bool:
