@@ -49,9 +49,12 @@ class TenantTurns:
             if task is None or event.task_id is None:
                 continue
             # A task whose worker was lost must run alone on a worker, so it may start out of order.
+            # It still uses its tenant's turn.
             is_suspect = self._is_suspect(event.task_id)
-            if event.kind == "leased" and not is_suspect and event.offset > changed:
-                yield from self._started(task)
+            if event.kind == "leased":
+                self._passed_by.pop((task.queue, task.tenant), None)
+                if not is_suspect and event.offset > changed:
+                    yield from self._started(task)
             is_waiting = event.status == "pending" and event.kind != "removed"
             if is_waiting and task.is_free and not is_suspect:
                 self._waiting[task.queue, task.tenant].add(event.task_id)
@@ -83,7 +86,6 @@ class TenantTurns:
         if queue is None or queue.settings != NO_SETTINGS:
             self._passed_by.clear()
             return
-        self._passed_by.pop((task.queue, task.tenant), None)
         for (name, tenant), waiting in self._waiting.items():
             if name != task.queue or tenant == task.tenant or not waiting:
                 continue

@@ -23,8 +23,8 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.model import Run, TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
@@ -211,3 +211,30 @@ def test_an_operation_that_leaves_something_is_seen(log: Log) -> None:
     assert log.entry(PurgeQueue("purge", "default")) == [
         "a bulk operation covers every task it selects"
     ]
+
+
+@pytest.mark.parametrize(
+    ("starts", "is_fair"),
+    [
+        (("a1", "a2"), False),
+        (("a1", "b1", "a2"), True),
+        (("a1", "b-suspect", "a2"), True),
+        (("b1", "b-suspect"), True),
+    ],
+)
+def test_a_suspect_may_start_out_of_order_but_uses_its_tenants_turn(
+    log: Log, starts: tuple[str, ...], *, is_fair: bool
+) -> None:
+    ids = ("a1", "a2", "b1", "b2", "b-suspect")
+    log.entry(RaiseVersion(3))
+    log.entry(Submit(tuple(NewTask.of(id_, "echo", b"", "json", tenant=id_[0]) for id_ in ids)))
+    suspect = log.machine.state.task(DEFAULT_NAMESPACE, "b-suspect")
+    suspect.run = Run(is_suspect=True)
+
+    broken = [
+        rule
+        for id_ in starts
+        for rule in log.entry(kind="leased", task_id=id_, status="processing", worker_id=WORKER)
+    ]
+
+    assert ("tenants take turns" not in broken) is is_fair
