@@ -49,7 +49,7 @@ class TenantTurns:
             if task is None or event.task_id is None:
                 continue
             # A task whose worker was lost must run alone on a worker, so it may start out of order.
-            # It still uses its tenant's turn.
+            # Such a start still counts as its tenant's turn.
             is_suspect = self._is_suspect(event.task_id)
             if event.kind == "leased":
                 self._passed_by.pop((task.queue, task.tenant), None)

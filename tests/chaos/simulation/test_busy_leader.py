@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from tests.chaos.simulation.findings_stage import Stage
 
-# The leader needs one check and one commit, which take up to 0.1 s each.
+# The leader checks every 0.1 s, and a commit takes about 0.1 s. This limit allows twice the sum.
 REACTION_SECONDS = 0.4
 
 
