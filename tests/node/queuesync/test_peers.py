@@ -20,6 +20,8 @@ HOST = "127.0.0.1"
 SECONDS_MAX = 60.0
 
 # The handler prints each request. It blocks the request "hold" until a certain file exists.
+# It writes each line in one call. `print` makes several, and a status line from another thread
+# could get between them.
 PEER = """
 import json, pathlib, sys, threading
 from quorate.node import Coordinator
@@ -29,7 +31,8 @@ gate = pathlib.Path(settings.pop("gate"))
 
 class Peer(Coordinator):
     def handle_request(self, client_socket, client_address, received_data):
-        print("handles", received_data.decode(), flush=True)
+        sys.stdout.write(f"handles {received_data.decode()}\\n")
+        sys.stdout.flush()
         if received_data == b"hold" and not gate.exists():
             threading.Event().wait()
         if received_data == b"fail":
