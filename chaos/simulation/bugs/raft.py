@@ -91,7 +91,7 @@ def _truncate_without_conflict(stack: ExitStack) -> None:
 @planted(
     "commit-beyond-vouched",
     removes="D2: a follower commits only entries that it knows to match the leader's log",
-    profile="short-logs",
+    profile="figure-eight",
 )
 def _commit_beyond_vouched(stack: ExitStack) -> None:
     def make(original: Any) -> Any:

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 # `quorate chaos bugs`.
 PROFILED = (
     "apply-beyond-durable",
+    "commit-beyond-vouched",
     "commit-of-an-earlier-term",
     "no-stickiness",
     "one-step-backtracking",
