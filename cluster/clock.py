@@ -22,6 +22,8 @@ from quorate.cluster.state_machine.machine import StateMachine
 TOLERANCE_MS = 100  # Clocks that NTP synchronizes may differ by this much.
 # A host must not lead if its clock is further than this from the majority's time.
 FAR_OFF_MS = 10_000
+# This host's wall clock has jumped if it has gained or lost this much on its monotonic clock.
+JUMP_MS = 1_000
 
 
 class MajorityClock:
@@ -39,6 +41,8 @@ class MajorityClock:
         self._since = 0.0
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
+        self._ahead_ms = wall_ms() - self._loop_ms()  # The wall clock minus event-loop time.
+        self._jumped_ms = -1  # Event-loop time at which the last jump was detected.
 
     def begin(self) -> None:
         """On becoming the leader, continue from the last wall time in the state machine."""
@@ -53,6 +57,20 @@ class MajorityClock:
             self._base_ms = self._machine.wall_time_ms
             self._since = self._loop.time()
         return self._base_ms + round((self._loop.time() - self._since) * 1000)
+
+    def detect_jump(self) -> bool:
+        """Return whether this host's wall clock has jumped since the last call.
+
+        The peers' clocks may have jumped too, for example if all hosts slept. So after a jump, this
+        asks the peers for their clocks, and earlier readings no longer count.
+        """
+        now_ms = self._loop_ms()
+        before_ms, self._ahead_ms = self._ahead_ms, self._wall_ms() - now_ms
+        if abs(self._ahead_ms - before_ms) < JUMP_MS or self._machine.version < DATES_FROM:
+            return False
+        self._jumped_ms = now_ms
+        self._driver.mesh.ask_clocks()
+        return True
 
     def follow(self) -> bool:
         """Jump forward if the clocks of a majority are ahead. Returns whether the time jumped."""
@@ -142,9 +160,9 @@ class MajorityClock:
         now_ms = self._loop_ms()
         for member in self._driver.engine.configuration.members:
             connection = self._driver.mesh.connections.get(member.id)
-            bounds = (
-                None if connection is None else connection.clock.bounds(now_ms, since_ms=since_ms)
-            )
+            if connection is None or connection.clock.answered_ms < self._jumped_ms:
+                continue
+            bounds = connection.clock.bounds(now_ms, since_ms=since_ms)
             if bounds is not None:
                 yield member.id, bounds
 

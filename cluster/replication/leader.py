@@ -8,7 +8,8 @@ commands, submissions first (`admission.py`).
 The leader gives each entry two timestamps. *Cluster time* continues from the last value in the log,
 so it does not advance while there is no leader. *Wall time* comes from `clock.py`. A new leader
 appends no command until its wall time includes the time that has passed since the last entry.
-Otherwise, the jump forward would cut short the delays and lifetimes of the first new tasks.
+The same holds for a leader whose host has slept. Otherwise, the jump forward would cut short the
+delays and lifetimes of the first new tasks.
 """
 
 from __future__ import annotations
@@ -100,7 +101,7 @@ class Leading:
         self._begun_term = 0
         self._clock_base_ms = 0
         self._clock_start = 0.0
-        self._is_clock_behind = False  # Whether this term's wall time has yet to catch up.
+        self._is_clock_behind = False  # Whether wall time may have yet to catch up.
         self._is_polling_clock = False
         self._timer: asyncio.TimerHandle | None = None
         self._planned: Deadline | None = None  # The deadline that the timer is set to.
@@ -193,6 +194,7 @@ class Leading:
 
     def append_entries(self) -> None:
         """Append the accepted commands to the log, stamped with cluster time and wall time."""
+        self._is_clock_behind |= self._clock.detect_jump()
         if self._is_clock_behind and not self._catch_up_clock():
             return
         while self._intake:
@@ -245,6 +247,7 @@ class Leading:
 
     def follow_clock(self) -> None:
         """Let wall time follow the members' clocks. After a jump, `plan_tick` resets the timer."""
+        self._is_clock_behind |= self._clock.detect_jump()
         if self._clock.follow():
             self._planned, self._planned_index = None, -1
 

@@ -177,3 +177,21 @@ async def test_a_delay_that_is_submitted_right_after_an_outage_is_not_cut_short(
     await until(node1, lambda: node1.machine.wall_time_ms > RealHost().wall_ms() + 59 * MINUTE_MS)
 
     assert await status(node1, command.tasks[0].id) is TaskStatus.SCHEDULED
+
+
+@pytest.mark.parametrize("size", [1, 3])
+async def test_a_delay_that_is_submitted_right_after_the_hosts_slept_is_not_cut_short(
+    cluster: MakeCluster, size: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes = await cluster(size, start=())
+    hosts = await start(nodes, *[0] * size)
+    leader = nodes.leader()
+    command = delayed(delay_ms=30 * MINUTE_MS)
+
+    for host in hosts:
+        host.error_ms = HOUR_MS  # During sleep, only the wall clock advances.
+    await leader.propose(command)
+    await until(leader, lambda: leader.machine.wall_time_ms > RealHost().wall_ms() + 59 * MINUTE_MS)
+
+    assert await status(leader, command.tasks[0].id) is TaskStatus.SCHEDULED
+    assert "transferring leadership" not in caplog.text
