@@ -24,6 +24,7 @@ TOLERANCE_MS = 100  # Clocks that NTP synchronizes may differ by this much.
 FAR_OFF_MS = 10_000
 # This host's wall clock has jumped if it has gained or lost this much on its monotonic clock.
 JUMP_MS = 1_000
+ANSWER_MS = 500  # How long the leader waits for all peers' clocks after such a jump.
 
 
 class MajorityClock:
@@ -87,7 +88,9 @@ class MajorityClock:
         if self._machine.version < DATES_FROM:
             return False
         agreed = self.agreed()
-        return agreed is None or _distance_ms(self._date_ms(), agreed) < -TOLERANCE_MS
+        if agreed is None or _distance_ms(self._date_ms(), agreed) < -TOLERANCE_MS:
+            return True
+        return self._is_answer_awaited()
 
     def decision(self) -> SetCalendar | None:
         """Return a command to correct the calendar offset if a majority's clocks were set back."""
@@ -126,6 +129,15 @@ class MajorityClock:
             if bounds.latest_ms > agreed.earliest_ms - FAR_OFF_MS
             and bounds.earliest_ms < agreed.latest_ms + FAR_OFF_MS
         ]
+
+    def _is_answer_awaited(self) -> bool:
+        """Whether this host's clock has just jumped ahead, and a peer may still confirm that."""
+        if self._jumped_ms < 0 or self._loop_ms() >= self._jumped_ms + ANSWER_MS:
+            return False
+        return self._wall_ms() - self._date_ms() > TOLERANCE_MS and any(
+            connection.clock.answered_ms < self._jumped_ms
+            for connection in self._driver.mesh.connections.values()
+        )
 
     def _date_ms(self) -> int:
         return self.now_ms() + self._machine.calendar_offset_ms
