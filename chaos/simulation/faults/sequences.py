@@ -221,14 +221,21 @@ def vote_again(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def rot(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """Corrupt acknowledged entries on the last node's disk while another node lags behind."""
-    behind = roll.choice(names[:-1])
+    """Corrupt acknowledged entries on the last node's disk while another node lags behind.
+
+    Then the leader, which has the only intact copy, is isolated. It would otherwise resend them.
+    """
+    leader, behind = roll.sample(names[:-1], 2)
+    yield Fault(at, "change_leader", (leader,))
+    at += 0.3
     yield Fault(at, "isolate", (behind,))
     at += roll.uniform(0.1, 1.0)
     yield Fault(at, "kill", (names[-1],))
     yield Fault(at + 0.001, "flip_bit", (names[-1],))
+    yield Fault(at + 0.01, "heal", ("isolate",))
+    yield Fault(at + 0.01, "isolate", (leader,))
     yield Fault(at + 0.1, "start_all")
-    yield Fault(at + roll.uniform(0.3, 1.5), "heal", ("isolate",))
+    yield Fault(at + roll.uniform(2.0, 3.0), "heal", ("isolate",))
 
 
 def mislead(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:

@@ -17,6 +17,7 @@ PROFILED = (
     "apply-beyond-durable",
     "commit-beyond-vouched",
     "commit-of-an-earlier-term",
+    "damage-is-cut",
     "no-stickiness",
     "one-step-backtracking",
     "parcels-of-another-term",
