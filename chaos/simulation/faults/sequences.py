@@ -161,16 +161,22 @@ def fall_behind(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 
 def strand(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
-    """An isolated leader appends entries while the other nodes restart with short logs."""
+    """An isolated leader appends entries, dies, and restarts soon after the next election.
+
+    After its restart, it does not know how much of its log is committed. So it may be sent a
+    snapshot that ends before the entries that no other node has.
+    """
     leader = roll.choice(names)
     yield Fault(at, "change_leader", (leader,))
     at += roll.uniform(0.1, 0.4)
     yield Fault(at, "isolate", (leader,))
+    at += roll.uniform(0.2, 0.4)
+    yield Fault(at, "kill", (leader,))
+    yield Fault(at + 0.01, "heal", ("isolate",))
     for name in names:
         if name != leader:
-            yield Fault(at + 0.01, "kill", (name,))
-    yield Fault(at + 0.1, "start_all")
-    yield Fault(at + roll.uniform(0.4, 1.2), "heal", ("isolate",))
+            yield Fault(at + 0.02, "reset", (leader, name))
+    yield Fault(at + roll.uniform(0.1, 0.4), "start_all")
 
 
 def outrun(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:

@@ -24,6 +24,7 @@ PROFILED = (
     "read-back-is-durable",
     "read-without-a-round",
     "silence-for-ever",
+    "snapshot-commits-the-log",
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft
