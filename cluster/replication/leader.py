@@ -101,7 +101,7 @@ class Leading:
         self._begun_term = 0
         self._clock_base_ms = 0
         self._clock_start = 0.0
-        self._is_clock_behind = False  # Whether wall time may have yet to catch up.
+        self._is_clock_behind = False  # Whether wall time may still need to jump forward.
         self._is_polling_clock = False
         self._timer: asyncio.TimerHandle | None = None
         self._planned: Deadline | None = None  # The deadline that the timer is set to.
