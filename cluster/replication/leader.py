@@ -8,8 +8,8 @@ commands, submissions first (`admission.py`).
 The leader gives each entry two timestamps. *Cluster time* continues from the last value in the log,
 so it does not advance while there is no leader. *Wall time* comes from `clock.py`. A new leader
 appends no command until its wall time includes the time that has passed since the last entry.
-The same holds for a leader whose host has slept. Otherwise, the jump forward would cut short the
-delays and lifetimes of the first new tasks.
+Otherwise, the jump forward would cut short the delays and lifetimes of the first new tasks. For the
+same reason, a leader checks the members' clocks again after its own clock has jumped.
 """
 
 from __future__ import annotations

@@ -164,7 +164,7 @@ def strand(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """An isolated leader appends entries, dies, and restarts soon after the next election.
 
     After its restart, it does not know how much of its log is committed. So it may be sent a
-    snapshot that ends before the entries that no other node has.
+    snapshot although its log has later entries, which were never committed.
     """
     leader = roll.choice(names)
     yield Fault(at, "change_leader", (leader,))

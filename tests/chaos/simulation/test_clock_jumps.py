@@ -1,4 +1,4 @@
-"""The leader's wall clock jumps forward, and one follower is slow to report its own clock."""
+"""The leader's wall clock jumps forward, and followers are slow to report their own clocks."""
 
 from __future__ import annotations
 
@@ -43,6 +43,19 @@ def test_the_leader_waits_for_the_clock_that_decides(stage: Stage) -> None:
     earliest_ms = leader.host.wall_ms() - TOLERANCE_MS
 
     assert date_of_a_new_task(stage, leader, within=0.5) >= earliest_ms
+
+
+def test_readings_from_before_the_jump_do_not_count(stage: Stage) -> None:
+    leader, *followers = formed(stage)
+    leaders = stage.leaders()
+    late_seconds = ANSWER_MS / 1000 + 0.1
+    for follower in followers:
+        stage.do("slow_way", follower.name, leader.name, late_seconds, late_seconds)
+    stage.do("skew_all", HOUR_MS)
+    earliest_ms = leader.host.wall_ms() - TOLERANCE_MS
+
+    assert date_of_a_new_task(stage, leader, within=5.0) >= earliest_ms
+    assert stage.leaders() == leaders
 
 
 def test_a_silent_follower_delays_a_write_only_briefly(stage: Stage) -> None:
