@@ -87,12 +87,11 @@ def lease(evidence: Evidence) -> Verdict:
 WORKER_LOST = "worker lost"  # The `error` of a `released` event if the task's worker was lost.
 _TURN_SLACK_MS = 1_000
 
+_SubQueue = tuple[Any, ...]  # Tasks with the same queue, type and requirements share a sub-queue.
+
 
 class _Waiting(NamedTuple):
-    """A waiting task. Within a sub-queue, the smallest `_Waiting` tuple is leased next.
-
-    A sub-queue holds the tasks that have the same queue, type and requirements.
-    """
+    """A position of a waiting task. Within a sub-queue, the smallest one is leased next."""
 
     turn_ms: int  # Time at which the wait began, minus five minutes per priority level.
     since: tuple[int, int]  # Log position at which the wait began.
@@ -103,48 +102,92 @@ class _Waiting(NamedTuple):
         return f"task {self.task_id}, priority {self.priority}, waiting since entry {self.since[0]}"
 
 
+class _Queues:
+    """The waiting tasks and their positions, as far as the events show them.
+
+    A released task returns to its position. If its worker was lost, the task either keeps its
+    position or, if it is blamed for the loss, moves to the back. The events do not say which, so
+    each task has an earliest and a latest possible position.
+    """
+
+    def __init__(self, asked: Mapping[str, tuple[_SubQueue, int]]) -> None:
+        self._asked = asked
+        self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
+        self._earliest: dict[str, _Waiting] = {}
+        self._latest: dict[str, _Waiting] = {}
+        self._waiting: set[str] = set()  # Without the tasks that must run alone.
+        self._lost_workers: set[str | None] = set()
+        # Tasks that became dead letters by the loss of a worker. If retried, they run alone.
+        self._deadly: set[str] = set()
+
+    def note(self, event: Event) -> None:
+        """Update the positions with the next event."""
+        if event.kind == "worker_lost":
+            self._lost_workers.add(event.worker_id)
+        task_id = event.task_id
+        if task_id is None or task_id not in self._asked:
+            return
+        runs_alone = event.error == WORKER_LOST or task_id in self._deadly
+        self._deadly.discard(task_id)
+        if event.kind == "failed" and event.worker_id in self._lost_workers:
+            self._deadly.add(task_id)
+        if event.status != "pending":
+            self._waiting.discard(task_id)
+        elif task_id not in self._waiting:
+            self._enqueue(task_id, event, runs_alone=runs_alone)
+
+    def overtaken(self, task_id: str) -> tuple[_Waiting, _Waiting] | None:
+        """If another task is certainly ahead of this one, return its position and this task's."""
+        if task_id not in self._waiting:
+            return None
+        heap = self._heaps[self._asked[task_id][0]]
+        while not self._is_current(heap[0]):
+            heapq.heappop(heap)
+        mine = self._earliest[task_id]
+        return (heap[0], mine) if _is_before(heap[0], mine) else None
+
+    def _enqueue(self, task_id: str, event: Event, *, runs_alone: bool) -> None:
+        sub_queue, priority = self._asked[task_id]
+        turn_ms = event.time_ms - priority * AGEING_MS
+        back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
+        if event.kind != "released" or task_id not in self._latest:
+            self._earliest[task_id] = self._latest[task_id] = back
+        elif event.error == WORKER_LOST:
+            self._latest[task_id] = back
+        if not runs_alone:
+            self._waiting.add(task_id)
+            heapq.heappush(self._heaps[sub_queue], self._latest[task_id])
+
+    def _is_current(self, position: _Waiting) -> bool:
+        return position.task_id in self._waiting and self._latest[position.task_id] is position
+
+
 def order(evidence: Evidence) -> Verdict:
     """Of the tasks that a worker can run, the one that is next in the queue is leased first.
 
     Tasks of equal priority are leased first in, first out. A task may be leased before a task of
     higher priority only if it has waited longer, by five minutes for each priority level between
-    them. Tasks whose worker was lost are not checked, because each of them must wait for a worker
-    that runs nothing else.
+    them. Tasks whose worker was lost are not checked until their next lease has ended, because each
+    of them must wait for a worker that runs nothing else.
     """
     asked = _asked(evidence)
-    sub_queues: dict[tuple[Any, ...], list[_Waiting]] = defaultdict(list)
-    standing: dict[str, _Waiting] = {}
-    # Remember each task's latest position in the queue, because a released task returns there.
-    newest: dict[str, _Waiting] = {}
+    queues = _Queues(asked)
     leases = 0
     for event in evidence.events:
         task_id = event.task_id
-        if task_id is None or task_id not in asked:
-            continue
-        sub_queue, priority = asked[task_id]
-        if event.kind == "leased":
+        if event.kind == "leased" and task_id is not None and task_id in asked:
             leases += 1
-            mine = standing.pop(task_id, None)
-            first = _first(sub_queues[sub_queue], standing)
-            if mine is not None and first is not None and _is_before(first, mine):
+            if overtaken := queues.overtaken(task_id):
+                first, mine = overtaken
                 why = f"task {task_id} was leased, but task {first.task_id} was next in the queue"
                 return broken(leases, why, str(first), str(mine), event)
-        elif event.status != "pending" or event.error == WORKER_LOST:
-            standing.pop(task_id, None)
-        elif task_id not in standing:
-            waiting = newest.get(task_id)
-            if event.kind != "released" or waiting is None:
-                since = (event.index, event.offset)
-                turn_ms = event.time_ms - priority * AGEING_MS
-                waiting = newest[task_id] = _Waiting(turn_ms, since, task_id, priority)
-            standing[task_id] = waiting
-            heapq.heappush(sub_queues[sub_queue], waiting)
+        queues.note(event)
     if not leases:
         return inconclusive(0, "none of the tasks that the recorded clients submitted was leased")
     return held(leases)
 
 
-def _asked(evidence: Evidence) -> Mapping[str, tuple[tuple[Any, ...], int]]:
+def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
     """Return the sub-queue and the priority of each task that a client submitted."""
     asked = {}
     for row in evidence.rows:
@@ -157,13 +200,6 @@ def _asked(evidence: Evidence) -> Mapping[str, tuple[tuple[Any, ...], int]]:
             )
             asked[args["id"]] = (sub_queue, args.get("priority", PRIORITY_NORMAL))
     return asked
-
-
-def _first(sub_queue: list[_Waiting], standing: Mapping[str, _Waiting]) -> _Waiting | None:
-    """Return the next task of *sub_queue*, after removing tasks that no longer wait."""
-    while sub_queue and standing.get(sub_queue[0].task_id) is not sub_queue[0]:
-        heapq.heappop(sub_queue)
-    return sub_queue[0] if sub_queue else None
 
 
 def _is_before(one: _Waiting, other: _Waiting) -> bool:
