@@ -10,7 +10,7 @@ one.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -53,6 +53,7 @@ def witness(evidence: Evidence) -> Verdict:
     if verdict is not None:
         return verdict
     said = _replay(merged)
+    authors = Counter(deed_of(row) for row in evidence.rows if _may_be_news(row))
     checked = 0
     for row in evidence.rows:
         deed = deed_of(row)
@@ -60,7 +61,7 @@ def witness(evidence: Evidence) -> Verdict:
             continue
         checked += 1
         found = said.get(deed, [])
-        complaint = _complaint(row, found)
+        complaint = _complaint(row, found, authors=authors[deed])
         if complaint:
             return broken(checked, complaint, row, *found)
     verdict = _in_real_time(evidence.rows)
@@ -79,13 +80,23 @@ def deed_of(row: Row) -> Deed | None:
     return (row.f, task_id, None) if row.f == "submit" or row.f in _MOVES.values() else None
 
 
-def _complaint(row: Row, found: Sequence[Said]) -> str:
+def _may_be_news(row: Row) -> bool:
+    """Whether the request may have changed the state."""
+    if row.type is Type.OK:
+        return not (row.value or {}).get("duplicate")
+    return row.type is Type.INFO
+
+
+def _complaint(row: Row, found: Sequence[Said], *, authors: int) -> str:
+    """Return how *row* contradicts the log, or an empty string if it does not.
+
+    Several requests can have the same operation, as when a worker repeats a report. *authors* is
+    how many of them may have changed the state; each explains one change in the log.
+    """
     if row.type is Type.FAIL:
         taken = [said for said in found if said.is_taken and said.is_news]
-        # A failed cancel or retry may match a log entry from another client's request for the same
-        # task, so such a match is not a violation.
-        others = row.f in _MOVES.values()
-        return f"{row.f} failed, but is in entry {taken[0].index}" if taken and not others else ""
+        is_explained = len(taken) <= authors
+        return "" if is_explained else f"{row.f} failed, but is in entry {taken[0].index}"
     if row.type is Type.INFO:
         return ""
     if not any(said.is_taken for said in found):
@@ -143,10 +154,9 @@ def _replay(merged: Sequence[Entry]) -> Mapping[Deed, list[Said]]:
 
 def _deeds(command: Command[Any], reply: Any) -> Iterator[tuple[Deed, bool]]:
     if isinstance(command, Submit):
-        told = reply.tasks if isinstance(reply, Submitted) else ()
-        duplicates = {each.task_id for each in told if each.is_duplicate}
-        for task in command.tasks:
-            yield ("submit", task.id, None), task.id not in duplicates
+        for at, task in enumerate(command.tasks):
+            is_duplicate = isinstance(reply, Submitted) and reply.tasks[at].is_duplicate
+            yield ("submit", task.id, None), not is_duplicate
     elif isinstance(command, Complete | Fail | Release):
         settled = (_OUTCOME_VERBS[type(command)], command.task_id, command.lease_token)
         yield settled, not getattr(reply, "is_duplicate", False)

@@ -1,7 +1,8 @@
 """Generate a run for the checkers: clients and workers of a real state machine, from one seed.
 
 Each request takes effect at some moment between its call and its answer, and some answers are lost.
-The checkers get the same kind of evidence as from a real cluster.
+Workers get lost, repeat their reports and send them late. The checkers get the same kind of
+evidence as from a real cluster.
 """
 
 from __future__ import annotations
@@ -20,29 +21,33 @@ from quorate.cluster.state_machine.commands import (
     Command,
     Complete,
     Fail,
+    Heartbeat,
     Offer,
+    RaiseVersion,
     Refused,
     Register,
     Release,
     Retry,
     Submit,
-    Tick,
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 NODES = ("node1", "node2", "node3")
 STEP_MS = 10
+LEASE_MS = 3_000
 DRAIN_STEPS_MAX = 10_000
 
 
 @dataclass
 class StagedRun:
-    """One client, one worker with four slots, and some faults without any effect."""
+    """One client, two workers at a time, and some faults without any effect."""
 
     seed: int = 0
+    rules: int = NEWEST_VERSION
     machine: StateMachine = field(default_factory=StateMachine)
     rows: list[Row] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
@@ -53,9 +58,12 @@ class StagedRun:
     def __post_init__(self) -> None:
         self.random = random.Random(self.seed)
         self.priorities: dict[str, int] = {}
-        self.do(BeginTerm(node="node1", lease_ms=15_000, heartbeat_ms=5_000))
-        self.do(Register("worker", "worker", ("default",), (), (), 4, "node1"))
-        self.do(Offer("worker", 1, 4, is_standing=True))
+        self.workers: list[str] = []
+        self.former_leases: list[tuple[int, str]] = []
+        self.do(BeginTerm(node="node1", lease_ms=LEASE_MS, heartbeat_ms=LEASE_MS // 3))
+        self.do(RaiseVersion(self.rules))
+        self.add_worker()
+        self.add_worker()
 
     def do(self, *commands: Command[Any]) -> tuple[Any, ...]:
         """Apply an entry, as the leader does, and record the state of every node."""
@@ -115,19 +123,56 @@ class StagedRun:
         (told,) = self.ask(process, "submit", args, Submit((task,))).tasks
         self.priorities[told.task_id] = priority
 
+    def add_worker(self) -> None:
+        name, slots = f"worker{len(self.log)}", self.random.choice((1, 1, 4))
+        self.do(Register(name, name, ("default",), (), (), slots, "node1"))
+        self.do(Offer(name, 1, slots, is_standing=True))
+        self.workers.append(name)
+
+    def lose_worker(self) -> None:
+        """Let one worker stay silent until its session ends, and replace it."""
+        silent = self.workers.pop(self.random.randrange(len(self.workers)))
+        self.former_leases += self._leases(silent)
+        for _ in range(3):
+            self.wait(LEASE_MS // 2)
+        self.add_worker()
+
+    def wait(self, ms: int) -> None:
+        """Let time pass, while the workers keep their sessions."""
+        self._send_heartbeats()
+        self.now_ms += ms
+        self._send_heartbeats()
+
+    def _send_heartbeats(self) -> None:
+        held = {name: tuple(token for token, _ in self._leases(name)) for name in self.workers}
+        self.do(*(Heartbeat(name, tokens, "node1") for name, tokens in held.items()))
+
+    def _leases(self, worker: str) -> list[tuple[int, str]]:
+        return list(self.machine.state.spaces["default"].workers[worker].leases.items())
+
     def work(self) -> None:
-        """Advance one leased task, sometimes with a wrong token."""
-        leases = list(self.machine.state.spaces["default"].workers["worker"].leases.items())
+        """Report on one leased task. If there is none, wait for tasks that are to be retried."""
+        leases = [lease for name in self.workers for lease in self._leases(name)]
         if not leases:
-            self.do(Tick())
+            self.wait(LEASE_MS // 2)
             return
-        token, task_id = self.random.choice(leases)
+        self._send_heartbeats()
+        self.former_leases.append(self.random.choice(leases))
+        self._report(*self.former_leases[-1])
+
+    def report_late(self) -> None:
+        """Report on a lease that was reported on before, or whose worker was lost."""
+        if self.former_leases:
+            self._report(*self.random.choice(self.former_leases[-4:]))
+
+    def _report(self, token: int, task_id: str) -> None:
+        """Complete, fail or release a task, sometimes with a wrong token."""
         args = {"id": task_id, "lease_token": token, "result": f"r{token}"}
         kind = self.random.random()
-        if kind < 0.7:
+        if kind < 0.5:
             self.ask("worker", "complete", args, Complete(task_id, token, args["result"].encode()))
-        elif kind < 0.8:
-            self.ask("worker", "fail", args, Fail(task_id, token, "no", retry=False))
+        elif kind < 0.7:
+            self.ask("worker", "fail", args, Fail(task_id, token, "no", retry=kind < 0.6))
         elif kind < 0.9:
             self.ask("worker", "release", args, Release(task_id, token))
         else:
@@ -136,9 +181,9 @@ class StagedRun:
 
     def look(self) -> None:
         """Read, cancel or retry an existing task."""
-        task_id = self.random.choice(list(self.priorities))
+        task_id = self.random.choice(list(self.priorities)[-20:])
         kind = self.random.random()
-        if kind < 0.8:
+        if kind < 0.6:
             view = self.machine.answer(GetTask(task_id))
             at = self.now_ms / 1_000
             value = None if view is None else self._seen(view)
@@ -147,16 +192,21 @@ class StagedRun:
                     Type.OK, value, "node2", len(self.log))
             )  # fmt: skip
             self.now_ms += STEP_MS
-        elif kind < 0.9:
+        elif kind < 0.7:
             self.ask("client", "cancel", {"id": task_id}, Cancel(task_id))
         else:
             self.ask("client", "retry", {"id": task_id}, Retry(task_id))
 
-    def run(self, steps: int) -> StagedRun:
-        """Let clients and the worker take this many steps, then complete all waiting tasks."""
+    def run(self, steps: int, *, losses: int = 1) -> StagedRun:
+        """Let clients and workers take this many steps, then complete all waiting tasks.
+
+        *losses* workers are lost for every nine other steps.
+        """
+        weights = {self.submit: 3, self.work: 3, self.look: 2, self.report_late: 1}
+        weights[self.lose_worker] = losses
         self.submit()
-        for _ in range(steps):
-            self.random.choice((self.submit, self.work, self.work, self.look))()
+        for step in self.random.choices([*weights], [*weights.values()], k=steps):
+            step()
         for _ in range(DRAIN_STEPS_MAX):
             if all(self._status(task_id) in _ENDED for task_id in self.priorities):
                 break

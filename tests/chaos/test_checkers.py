@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import importlib.util
-import sys
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,17 +12,8 @@ from quorate.chaos.checkers import CHECKERS, Evidence, check
 from quorate.chaos.checkers.evidence import Fault
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
-from quorate.cluster.state_machine.events import Event
-
-_spec = importlib.util.spec_from_file_location(
-    "staged_runs", Path(__file__).with_name("staged_runs.py")
-)
-assert _spec is not None
-assert _spec.loader is not None
-staged_runs = importlib.util.module_from_spec(_spec)
-sys.modules["staged_runs"] = staged_runs
-_spec.loader.exec_module(staged_runs)
-StagedRun = staged_runs.StagedRun
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from tests.chaos.staged_runs import StagedRun
 
 KNOWN = {checker.name: checker for checker in CHECKERS}
 
@@ -36,9 +24,17 @@ def run() -> Any:
     return StagedRun(seed=7).run(400)
 
 
-@pytest.mark.parametrize("seed", range(5))
-def test_every_promise_holds_of_a_run_of_the_real_machine(seed: int) -> None:
-    verdicts = check(StagedRun(seed=seed).run(300).evidence())
+@pytest.mark.parametrize(
+    ("seed", "rules", "losses"),
+    [
+        *((rules, rules, 1) for rules in range(1, NEWEST_VERSION + 1)),
+        *((seed, NEWEST_VERSION, 6) for seed in range(8)),
+    ],
+)
+def test_every_promise_holds_of_a_run_of_the_real_machine(
+    seed: int, rules: int, losses: int
+) -> None:
+    verdicts = check(StagedRun(seed=seed, rules=rules).run(300, losses=losses).evidence())
 
     assert {name: (v.status.word, v.why) for name, v in verdicts.items() if v.status} == {}
     assert worst(verdicts.values()) is Status.HELD
@@ -193,6 +189,17 @@ def _failed_in_the_log(run: Any) -> dict[str, Any]:
     return _with_row(run, _ok(run, "submit"), type=Type.FAIL, value="no_quorum")
 
 
+def _failed_before_its_duplicate(run: Any) -> dict[str, Any]:
+    """A completion failed, but its repetition was told that it had happened."""
+    at = _ok(run, "complete")
+    again = run.rows[at]._replace(value={**run.rows[at].value, "duplicate": True})
+    return {"rows": [*_with_row(run, at, type=Type.FAIL, value="no_quorum")["rows"], again]}
+
+
+def _failed_retry_in_the_log(run: Any) -> dict[str, Any]:
+    return _with_row(run, _ok(run, "retry"), type=Type.FAIL, value="no_quorum")
+
+
 def _told_too_early(run: Any) -> dict[str, Any]:
     last = max(at for at, row in enumerate(run.rows) if row.f == "submit" and row.type is Type.OK)
     return _with_row(run, last, index=1)
@@ -245,6 +252,8 @@ PLANTED: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
     "logs part, as the witness sees it": ("witness", _logs_part),
     "an acknowledged write is in no log": ("witness", _acknowledged_in_no_log),
     "a failed write is in the log": ("witness", _failed_in_the_log),
+    "a failed write has a duplicate": ("witness", _failed_before_its_duplicate),
+    "a failed retry is in the log": ("witness", _failed_retry_in_the_log),
     "an index is told too early": ("witness", _told_too_early),
     "a node never serves again": ("liveness", _never_served_again),
     "a task is left waiting": ("liveness", _left_waiting),
@@ -302,25 +311,6 @@ def test_a_task_that_nobody_could_ask_for_is_not_called_lost(run: Any) -> None:
     verdict = KNOWN["total queue"].check(run.evidence(final=final))
 
     assert verdict.status is Status.INCONCLUSIVE
-
-
-def test_a_task_whose_worker_was_lost_has_no_turn_among_the_others() -> None:
-    rows = [
-        Row("client", "submit", {"id": task_id}, "r", 1.0, 1.0, Type.OK, {"id": task_id})
-        for task_id in "ab"
-    ]
-    what = [("submitted", "a"), ("leased", "a"), ("released", "a"), ("submitted", "b")]
-    status = {"leased": "processing"}
-    events = [
-        Event(at, 0, 1, at, kind, task_id, "default", status.get(kind, "pending"))
-        for at, (kind, task_id) in enumerate([*what, ("leased", "b")], start=1)
-    ]
-    lost = [
-        each._replace(error="worker lost" if at == 2 else None) for at, each in enumerate(events)
-    ]
-
-    assert KNOWN["order and priority"].check(Evidence(rows=rows, events=events)).status
-    assert not KNOWN["order and priority"].check(Evidence(rows=rows, events=lost)).status
 
 
 def test_too_little_traffic_leaves_the_run_in_doubt(run: Any) -> None:
