@@ -17,6 +17,7 @@ from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.bug_injection import LESSONS
 from quorate.chaos.lab.runner import Outcome, run_locally
 from quorate.chaos.simulation.bugs.catalogue import bugs
+from tests.chaos.explanations import explain
 
 slow = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_EXPERIMENTS"), reason="QUORATE_TEST_EXPERIMENTS is not set"
@@ -46,7 +47,7 @@ async def concluded(name: str, port: int, *, is_broken: bool) -> Outcome:
 async def test_an_experiment_holds(name: str, free_port: int) -> None:
     outcome = await concluded(name, free_port, is_broken=False)
 
-    assert outcome.status is Status.HELD, (outcome.story, outcome.verdicts)
+    assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
 @slow
@@ -54,7 +55,7 @@ async def test_an_experiment_holds(name: str, free_port: int) -> None:
 async def test_what_is_said_to_break_an_experiment_does(name: str, free_port: int) -> None:
     outcome = await concluded(name, free_port, is_broken=True)
 
-    assert outcome.status is Status.BROKEN, (outcome.story, outcome.verdicts)
+    assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
 
 
 def test_every_sheet_asks_explains_and_can_be_broken() -> None:

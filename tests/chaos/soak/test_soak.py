@@ -23,6 +23,7 @@ from quorate.chaos.report.record import of_soak
 from quorate.chaos.soak.artifacts import keep
 from quorate.chaos.soak.runner import PROMISES, Soaked, soak
 from quorate.chaos.soak.schedule import draw
+from tests.chaos.explanations import explain
 
 slow = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_EXPERIMENTS"), reason="QUORATE_TEST_EXPERIMENTS is not set"
@@ -39,7 +40,7 @@ async def test_a_short_soak_holds(free_port: int) -> None:
     soaked = await soak(lambda _told: None, seconds=SECONDS, seed=SEED, place=place)
 
     summary = soaked.summary()
-    assert soaked.status is Status.HELD, (summary, soaked.story)
+    assert soaked.status is Status.HELD, explain(soaked, PROMISES)
     assert summary["faults"]["total"] >= len(draw(SEED, SECONDS)) > 0
     for f in ("submit", "task", "register", "lease", "heartbeat", "complete"):
         assert summary["operations"][f]["ok"] > 0
@@ -73,6 +74,12 @@ def soaked(
 @pytest.mark.parametrize("status", Status)
 def test_a_soak_is_as_good_as_its_worst_verdict(status: Status) -> None:
     assert soaked(conservation=status).status is status
+
+
+def test_a_failed_soak_test_names_the_promise_and_its_counterexample() -> None:
+    lines = explain(soaked(conservation=Status.BROKEN), PROMISES).splitlines()
+
+    assert lines[1:3] == ["broken: conservation: gone", f"  {ROW}"]
 
 
 def test_a_soak_that_did_not_come_to_its_end_proves_nothing() -> None:
