@@ -50,6 +50,11 @@ class Row(NamedTuple):
     index: int = 0  # type: ignore[assignment]  # Hides tuple.index.
 
     @property
+    def client(self) -> str:
+        """The name of the client, which stays the same when its process is replaced."""
+        return self.process.partition(PROCESS_NUMBER)[0]
+
+    @property
     def task_id(self) -> str | None:
         """The id of the task that this request is about.
 

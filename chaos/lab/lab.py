@@ -208,7 +208,7 @@ class Lab(FaultInjector):
 
     def evidence(self) -> Evidence:
         """Return everything that this run recorded."""
-        rows = [row for row in self.recorder.history() if row.process not in (_DRAIN, _MARKER)]
+        rows = [row for row in self.recorder.history() if row.client not in (_DRAIN, _MARKER)]
         return Evidence(
             rows=rows,
             events=[event for event in self.events if event.task_id not in self.markers],
