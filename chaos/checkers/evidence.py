@@ -11,6 +11,8 @@ from quorate.chaos.lab.worker_runs import WorkerRun
 from quorate.cluster.state_machine.events import Event
 
 EVERYONE = "all processes"  # `Fault.target` of a fault that hits every node and worker.
+# The counters in `Fault.bites` of the faults that restart a process.
+ENDED, REPLACED = "processes ended", "processes replaced"
 
 
 class Entry(NamedTuple):

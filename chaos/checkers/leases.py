@@ -85,6 +85,7 @@ def lease(evidence: Evidence) -> Verdict:
 
 
 WORKER_LOST = "worker lost"  # The `error` of a `released` event if the task's worker was lost.
+_TIMEOUT = "timeout"  # The `error` of an attempt that timed out.
 _TURN_SLACK_MS = 1_000
 
 _SubQueue = tuple[Any, ...]  # Tasks with the same queue, type and requirements share a sub-queue.
@@ -115,10 +116,9 @@ class _Queues:
         self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
         self._earliest: dict[str, _Waiting] = {}
         self._latest: dict[str, _Waiting] = {}
-        self._waiting: set[str] = set()  # Without the tasks that must run alone.
+        self._waiting: set[str] = set()  # Without the suspects.
+        self._suspects: set[str] = set()  # Tasks that must run alone, because a worker was lost.
         self._lost_workers: set[str | None] = set()
-        # Tasks that became dead letters by the loss of a worker. If retried, they run alone.
-        self._deadly: set[str] = set()
 
     def note(self, event: Event) -> None:
         """Update the positions with the next event."""
@@ -127,14 +127,15 @@ class _Queues:
         task_id = event.task_id
         if task_id is None or task_id not in self._asked:
             return
-        runs_alone = event.error == WORKER_LOST or task_id in self._deadly
-        self._deadly.discard(task_id)
-        if event.kind == "failed" and event.worker_id in self._lost_workers:
-            self._deadly.add(task_id)
+        is_killed = event.kind == "failed" and event.worker_id in self._lost_workers
+        if is_killed or event.error == WORKER_LOST:
+            self._suspects.add(task_id)
+        elif _clears_suspect(event):
+            self._suspects.discard(task_id)
         if event.status != "pending":
             self._waiting.discard(task_id)
         elif task_id not in self._waiting:
-            self._enqueue(task_id, event, runs_alone=runs_alone)
+            self._enqueue(task_id, event)
 
     def overtaken(self, task_id: str) -> tuple[_Waiting, _Waiting] | None:
         """If another task is certainly ahead of this one, return its position and this task's."""
@@ -146,7 +147,7 @@ class _Queues:
         mine = self._earliest[task_id]
         return (heap[0], mine) if _is_before(heap[0], mine) else None
 
-    def _enqueue(self, task_id: str, event: Event, *, runs_alone: bool) -> None:
+    def _enqueue(self, task_id: str, event: Event) -> None:
         sub_queue, priority = self._asked[task_id]
         turn_ms = event.time_ms - priority * AGEING_MS
         back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
@@ -154,7 +155,7 @@ class _Queues:
             self._earliest[task_id] = self._latest[task_id] = back
         elif event.error == WORKER_LOST:
             self._latest[task_id] = back
-        if not runs_alone:
+        if task_id not in self._suspects:
             self._waiting.add(task_id)
             heapq.heappush(self._heaps[sub_queue], self._latest[task_id])
 
@@ -167,8 +168,8 @@ def order(evidence: Evidence) -> Verdict:
 
     Tasks of equal priority are leased first in, first out. A task may be leased before a task of
     higher priority only if it has waited longer, by five minutes for each priority level between
-    them. Tasks whose worker was lost are not checked until their next lease has ended, because each
-    of them must wait for a worker that runs nothing else.
+    them. A task whose worker was lost must wait for a worker that runs nothing else, so it is not
+    checked until a worker reports on it or it is cancelled.
     """
     asked = _asked(evidence)
     queues = _Queues(asked)
@@ -200,6 +201,16 @@ def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
             )
             asked[args["id"]] = (sub_queue, args.get("priority", PRIORITY_NORMAL))
     return asked
+
+
+def _clears_suspect(event: Event) -> bool:
+    """Whether the task need not run alone after *event*.
+
+    A suspect stays a suspect if it times out, if its lease never arrives, or if its worker leaves.
+    """
+    if event.kind == "released":
+        return event.error is None
+    return event.kind in _ENDS_LEASE and event.error != _TIMEOUT
 
 
 def _is_before(one: _Waiting, other: _Waiting) -> bool:

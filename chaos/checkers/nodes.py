@@ -6,8 +6,15 @@ matching and state machine safety. Equal states also require a deterministic sta
 
 from __future__ import annotations
 
-from quorate.chaos.checkers.evidence import Entry, Evidence, Sight
+from collections import defaultdict
+from collections.abc import Sequence
+
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Entry, Evidence, Sight
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
+from quorate.chaos.lab.history import FOREVER
+
+# A node shows a new term at once, but the term may take this long to reach the node's disk.
+STORE_SECONDS = 2.0
 
 
 def replicas(evidence: Evidence) -> Verdict:
@@ -28,21 +35,19 @@ def replicas(evidence: Evidence) -> Verdict:
 
 
 def raft(evidence: Evidence) -> Verdict:
-    """Each term has at most one leader, logs agree, and only disk loss can lower a node's term."""
+    """Each term has at most one leader, logs agree, and only disk loss can lower a stored term."""
     leaders: dict[int, Sight] = {}
-    last: dict[str, Sight] = {}
+    seen: dict[str, list[Sight]] = defaultdict(list)
     checked = 0
     for sight in evidence.sights:
         checked += 1
-        before = last.get(sight.node)
-        if (
-            before is not None
-            and sight.term < before.term
-            and not _has_begun_anew(evidence, before, sight)
-        ):
-            why = f"{sight.node} went back from term {before.term} to {sight.term}"
-            return broken(checked, why, before, sight)
-        last[sight.node] = sight
+        earlier = seen[sight.node]
+        if earlier and sight.term < earlier[-1].term:
+            if before := _forgotten(evidence, earlier, sight):
+                why = f"{sight.node} went back from term {before.term} to {sight.term}"
+                return broken(checked, why, before, sight)
+            earlier[:] = [each for each in earlier if each.term <= sight.term]
+        earlier.append(sight)
         if sight.role == "leader":
             leader = leaders.setdefault(sight.term, sight)
             if leader.node != sight.node:
@@ -55,6 +60,30 @@ def raft(evidence: Evidence) -> Verdict:
     if not checked and not entries:
         return inconclusive(0, "no node was observed")
     return held(checked + entries, f"terms with a leader: {len(leaders)}")
+
+
+def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Sight | None:
+    """Return an *earlier* observation of a term that the node must still know at *after*, if any.
+
+    A node that is killed may lose a term that it was still writing. It has not acted in such a
+    term, because it sends no message until the term is on disk. So a leader's term is stored.
+    """
+    last = earlier[-1]
+    if _has_begun_anew(evidence, last, after):
+        return None
+    kills = [
+        fault.injected
+        for fault in evidence.faults
+        if fault.target in (after.node, EVERYONE)
+        and (ENDED in fault.bites or REPLACED in fault.bites)
+        and fault.injected <= after.at
+        and last.at <= fault.healed
+    ]
+    stored_until = min(kills, default=FOREVER) - STORE_SECONDS
+    stored = (
+        each for each in reversed(earlier) if each.role == "leader" or each.at <= stored_until
+    )
+    return next((each for each in stored if each.term > after.term), None)
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:

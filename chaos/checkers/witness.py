@@ -10,13 +10,13 @@ one.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.evidence import Entry, Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
-from quorate.chaos.lab.history import Row, Type
+from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import (
     Cancel,
@@ -53,7 +53,9 @@ def witness(evidence: Evidence) -> Verdict:
     if verdict is not None:
         return verdict
     said = _replay(merged)
-    authors = Counter(deed_of(row) for row in evidence.rows if _may_be_news(row))
+    writers: dict[Deed | None, list[Row]] = defaultdict(list)
+    for row in filter(_may_have_changed_state, evidence.rows):
+        writers[deed_of(row)].append(row)
     checked = 0
     for row in evidence.rows:
         deed = deed_of(row)
@@ -61,7 +63,11 @@ def witness(evidence: Evidence) -> Verdict:
             continue
         checked += 1
         found = said.get(deed, [])
-        complaint = _complaint(row, found, authors=authors[deed])
+        if row.type is Type.FAIL:
+            entry = _unexplained(found, writers[deed], evidence.rows)
+            complaint = f"{row.f} failed, but is in entry {entry}" if entry else ""
+        else:
+            complaint = _missing(row, found)
         if complaint:
             return broken(checked, complaint, row, *found)
     verdict = _in_real_time(evidence.rows)
@@ -80,23 +86,28 @@ def deed_of(row: Row) -> Deed | None:
     return (row.f, task_id, None) if row.f == "submit" or row.f in _MOVES.values() else None
 
 
-def _may_be_news(row: Row) -> bool:
-    """Whether the request may have changed the state."""
+def _may_have_changed_state(row: Row) -> bool:
     if row.type is Type.OK:
         return not (row.value or {}).get("duplicate")
     return row.type is Type.INFO
 
 
-def _complaint(row: Row, found: Sequence[Said], *, authors: int) -> str:
-    """Return how *row* contradicts the log, or an empty string if it does not.
+def _unexplained(found: Sequence[Said], writers: Sequence[Row], rows: Sequence[Row]) -> int | None:
+    """Return the index of a change in *found* that none of the *writers* can have made, if any.
 
-    Several requests can have the same operation, as when a worker repeats a report. *authors* is
-    how many of them may have changed the state; each explains one change in the log.
+    Several requests can have the same operation, as when a worker repeats a report. Each of them
+    explains one change, unless a reply in *rows* had shown that change before it was sent.
     """
-    if row.type is Type.FAIL:
-        taken = [said for said in found if said.is_taken and said.is_news]
-        is_explained = len(taken) <= authors
-        return "" if is_explained else f"{row.f} failed, but is in entry {taken[0].index}"
+    changes = [said.index for said in found if said.is_taken and said.is_news]
+    for count, index in enumerate(changes, start=1):
+        shown = min((row.returned for row in rows if row.index >= index), default=FOREVER)
+        if sum(writer.invoked <= shown for writer in writers) < count:
+            return index
+    return None
+
+
+def _missing(row: Row, found: Sequence[Said]) -> str:
+    """Return a complaint if *row* was acknowledged, but is not in the log by its reply's index."""
     if row.type is Type.INFO:
         return ""
     if not any(said.is_taken for said in found):

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-from quorate.chaos.checkers.evidence import EVERYONE, Fault
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Fault
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
@@ -104,7 +104,7 @@ class FaultInjector(TestCluster):
             injecting,
             self._ended(name),
             undo,
-            counted="processes ended",
+            counted=ENDED,
             said="SIGKILL",
         ):
             yield
@@ -119,7 +119,7 @@ class FaultInjector(TestCluster):
             self.target.kill_all(),
             self._ended(*everyone),
             self.target.revive_all,
-            counted="processes ended",
+            counted=ENDED,
             said="SIGKILL, all at once",
         ):
             yield
@@ -199,7 +199,7 @@ class FaultInjector(TestCluster):
         injected, before = self.now(), self.target.start_of(name)
         self.say(f"{name} is asked to stop (SIGTERM), and then started again")
         await self.target.restart(name)
-        bites = {"processes replaced": int(self.target.start_of(name) != before)}
+        bites = {REPLACED: int(self.target.start_of(name) != before)}
         self._note(called, name, injected, bites)
 
     @asynccontextmanager

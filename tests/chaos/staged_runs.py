@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.commands import (
     Complete,
     Fail,
     Heartbeat,
+    Leave,
     Offer,
     RaiseVersion,
     Refused,
@@ -32,13 +33,14 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.queries import GetTask
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 NODES = ("node1", "node2", "node3")
 STEP_MS = 10
 LEASE_MS = 3_000
+GRACE_MS = 15_000  # No worker is lost this soon after the first term has begun.
 DRAIN_STEPS_MAX = 10_000
 
 
@@ -62,6 +64,7 @@ class StagedRun:
         self.former_leases: list[tuple[int, str]] = []
         self.do(BeginTerm(node="node1", lease_ms=LEASE_MS, heartbeat_ms=LEASE_MS // 3))
         self.do(RaiseVersion(self.rules))
+        self.now_ms += GRACE_MS
         self.add_worker()
         self.add_worker()
 
@@ -118,7 +121,10 @@ class StagedRun:
         id_, priority = args["id"], args["priority"]
         idempotency = Idempotency(key, b"the same")
         task = NewTask.of(
-            *(id_, "noop", b"{}", "application/json"), priority=priority, idempotency=idempotency
+            *(id_, "noop", b"{}", "application/json"),
+            priority=priority,
+            idempotency=idempotency,
+            policy=Policy(timeout_ms=self.random.choice((None, None, 2 * LEASE_MS))),
         )
         (told,) = self.ask(process, "submit", args, Submit((task,))).tasks
         self.priorities[told.task_id] = priority
@@ -135,6 +141,18 @@ class StagedRun:
         self.former_leases += self._leases(silent)
         for _ in range(3):
             self.wait(LEASE_MS // 2)
+        self.add_worker()
+
+    def drop_leases(self) -> None:
+        """Let one worker leave, or send a heartbeat which shows that its leases never arrived."""
+        name = self.random.choice(self.workers)
+        self.former_leases += self._leases(name)
+        if self.random.random() < 0.5:
+            self.wait(LEASE_MS // 2)
+            self.do(Heartbeat(name, (), "node1"))
+            return
+        self.workers.remove(name)
+        self.do(Leave(name))
         self.add_worker()
 
     def wait(self, ms: int) -> None:
@@ -181,7 +199,8 @@ class StagedRun:
 
     def look(self) -> None:
         """Read, cancel or retry an existing task."""
-        task_id = self.random.choice(list(self.priorities)[-20:])
+        ran = [task_id for _, task_id in self.former_leases[-10:]]
+        task_id = self.random.choice([*ran, *list(self.priorities)[-10:]])
         kind = self.random.random()
         if kind < 0.6:
             view = self.machine.answer(GetTask(task_id))
@@ -195,15 +214,17 @@ class StagedRun:
         elif kind < 0.7:
             self.ask("client", "cancel", {"id": task_id}, Cancel(task_id))
         else:
+            dead = [each for each in self.priorities if self._status(each) in _RETRYABLE]
+            task_id = self.random.choice([task_id, *dead[-3:]])
             self.ask("client", "retry", {"id": task_id}, Retry(task_id))
 
     def run(self, steps: int, *, losses: int = 1) -> StagedRun:
         """Let clients and workers take this many steps, then complete all waiting tasks.
 
-        *losses* workers are lost for every nine other steps.
+        *losses* workers are lost for every ten other steps.
         """
         weights = {self.submit: 3, self.work: 3, self.look: 2, self.report_late: 1}
-        weights[self.lose_worker] = losses
+        weights |= {self.lose_worker: losses, self.drop_leases: 1}
         self.submit()
         for step in self.random.choices([*weights], [*weights.values()], k=steps):
             step()
@@ -268,4 +289,5 @@ class StagedRun:
         return {"id": view.id, "status": str(view.status), "result": result}
 
 
-_ENDED = ("completed", "failed", "cancelled", "expired")
+_RETRYABLE = ("failed", "cancelled", "expired")
+_ENDED = ("completed", *_RETRYABLE)

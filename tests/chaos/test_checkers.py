@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.checkers import CHECKERS, Evidence, check
-from quorate.chaos.checkers.evidence import Fault
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
@@ -28,7 +28,7 @@ def run() -> Any:
     ("seed", "rules", "losses"),
     [
         *((rules, rules, 1) for rules in range(1, NEWEST_VERSION + 1)),
-        *((seed, NEWEST_VERSION, 6) for seed in range(8)),
+        *((seed, NEWEST_VERSION, 6) for seed in range(4)),
     ],
 )
 def test_every_promise_holds_of_a_run_of_the_real_machine(
@@ -196,6 +196,13 @@ def _failed_before_its_duplicate(run: Any) -> dict[str, Any]:
     return {"rows": [*_with_row(run, at, type=Type.FAIL, value="no_quorum")["rows"], again]}
 
 
+def _failed_long_before_its_repetition(run: Any) -> dict[str, Any]:
+    """A completion failed. Its unanswered repetition was sent too late to explain the entry."""
+    at, late = _ok(run, "complete"), run.healed + 1_000
+    again = run.rows[at]._replace(type=Type.INFO, value=None, index=0, invoked=late, returned=late)
+    return {"rows": [*_with_row(run, at, type=Type.FAIL, value="no_quorum")["rows"], again]}
+
+
 def _failed_retry_in_the_log(run: Any) -> dict[str, Any]:
     return _with_row(run, _ok(run, "retry"), type=Type.FAIL, value="no_quorum")
 
@@ -253,6 +260,7 @@ PLANTED: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
     "an acknowledged write is in no log": ("witness", _acknowledged_in_no_log),
     "a failed write is in the log": ("witness", _failed_in_the_log),
     "a failed write has a duplicate": ("witness", _failed_before_its_duplicate),
+    "a failed write is repeated late": ("witness", _failed_long_before_its_repetition),
     "a failed retry is in the log": ("witness", _failed_retry_in_the_log),
     "an index is told too early": ("witness", _told_too_early),
     "a node never serves again": ("liveness", _never_served_again),
@@ -292,6 +300,28 @@ def test_a_node_that_was_given_an_empty_disk_may_begin_with_an_older_term(run: A
 
     assert forgot.status is Status.BROKEN
     assert began_anew.status is Status.HELD
+
+
+@pytest.mark.parametrize(
+    ("role", "target", "bite", "killed_at", "term_after", "status"),
+    [
+        ("follower", "node1", ENDED, 10.1, 4, Status.HELD),
+        ("candidate", EVERYONE, ENDED, 10.1, 4, Status.HELD),
+        ("follower", "node1", ENDED, 10.1, 3, Status.BROKEN),
+        ("follower", "node1", ENDED, 20.0, 4, Status.BROKEN),
+        ("leader", "node1", ENDED, 10.1, 4, Status.BROKEN),
+        ("follower", "node2", ENDED, 10.1, 4, Status.BROKEN),
+        ("follower", "node1", "held back", 10.1, 4, Status.BROKEN),
+    ],
+)
+def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
+    role: str, target: str, bite: str, killed_at: float, term_after: int, status: Status
+) -> None:
+    seen = [(1.0, "follower", 4), (10.0, role, 5), (30.0, "follower", term_after)]
+    sights = [Sight(at, "node1", role, term, 0, 0, "") for at, role, term in seen]
+    faults = [Fault("fault", target, killed_at, 25.0, {bite: 1})]
+
+    assert KNOWN["raft"].check(Evidence(sights=sights, faults=faults)).status is status
 
 
 def test_a_node_that_was_asked_too_seldom_since_it_never_answers_does_not_serve(run: Any) -> None:

@@ -18,18 +18,24 @@ EVENTS = {
     "leased": {"kind": "leased", "status": "processing"},
     "released": {"kind": "released", "status": "pending"},
     "lost": {"kind": "released", "status": "pending", "error": WORKER_LOST},
+    "undelivered": {"kind": "released", "status": "pending", "error": "not delivered"},
+    "timeout": {"kind": "retrying", "status": "retrying", "error": "timeout"},
+    "raised": {"kind": "retrying", "status": "retrying", "error": "no"},
     "failed": {"kind": "failed", "status": "failed", "worker_id": "alive"},
     "killed": {"kind": "failed", "status": "failed", "worker_id": "dead"},
     "cancelled": {"kind": "cancelled", "status": "cancelled"},
     "retried": {"kind": "ready", "status": "pending"},
 }
 RUNS = "a submitted, a leased"
+RUNS_ALONE = f"{RUNS}, a lost, a leased"
 RETURNS = "a lost, a leased, a released"
 
 IN_ORDER = {
     "a suspect waits for an idle worker": f"{RUNS}, a lost, b submitted, b leased",
     "a blamed task has moved to the back": f"{RUNS}, b submitted, {RETURNS}, b leased",
     "a task that is not blamed keeps its position": f"{RUNS}, b submitted, {RETURNS}, a leased",
+    "a suspect was not delivered": f"{RUNS_ALONE}, a undelivered, b submitted, b leased",
+    "a suspect timed out": f"{RUNS_ALONE}, a timeout, a retried, b submitted, b leased",
     "a retried deadly task runs alone": f"{RUNS}, a killed, a retried, b submitted, b leased",
 }
 OUT_OF_ORDER = {
@@ -39,6 +45,11 @@ OUT_OF_ORDER = {
     ),
     "a former suspect overtakes an older task": (
         f"b submitted, b leased, {RUNS}, {RETURNS}, b released, a leased"
+    ),
+    "an undelivered task is overtaken": f"{RUNS}, a undelivered, b submitted, b leased",
+    "a task that timed out is overtaken": f"{RUNS}, a timeout, a retried, b submitted, b leased",
+    "a task that raised is no suspect any more": (
+        f"{RUNS_ALONE}, a raised, a retried, b submitted, b leased"
     ),
     "a retried task is overtaken": f"{RUNS}, a failed, a retried, b submitted, b leased",
     "a cancelled task is no suspect any more": (
