@@ -106,9 +106,10 @@ async def test_a_leader_in_the_minority_commits_nothing_and_steps_down(cluster: 
     assert deposed_after <= DEPOSED_SECONDS
     assert there, "the majority's clients went on"
     at_old = [row for row in rows if row.node == old and row.returned >= cut_at]
-    in_flight = [row.value for row in at_old if row.invoked <= cut_at]
-    assert "outcome_unknown" in in_flight, f"in flight at the cut: {in_flight}"
-    # Requests in flight may have been acknowledged before the cut. `lost` checks them.
+    # The requests in flight at the cut may all be committed already; `lost` checks those. The node
+    # then accepts the writers' next requests, and cannot commit them.
+    answers = [row.value for row in at_old]
+    assert "outcome_unknown" in answers, f"the isolated leader answered: {answers}"
     later_rows = [row for row in at_old if row.invoked > cut_at]
     assert not [row for row in later_rows if row.type is Type.OK], "a minority acknowledged a write"
     assert later == (503, "no_quorum")
