@@ -32,14 +32,18 @@ async def test_a_task_submitted_to_any_node_is_completed(cluster: Cluster) -> No
 
 async def test_a_killed_workers_tasks_are_done_by_others(cluster: Cluster) -> None:
     victim = cluster.target.workers[0]
-    session = cluster.target.session_of(victim)
+
+    async def has_joined() -> str | None:
+        return cluster.target.session_of(victim)
+
+    session = await wait_until(has_joined, what=f"{victim} to join", timeout_seconds=60)
     rows = [
         await cluster.submit(cluster.target.nodes[0], type="sleep", data=1.0) for _ in range(15)
     ]
     async with Client(cluster.target.urls["node1"]) as client:
 
         async def holds_tasks() -> list[str]:
-            held: list[str] = (await client.worker(str(session)))["current_tasks"]
+            held: list[str] = (await client.worker(session))["current_tasks"]
             return held
 
         held = await wait_until(
