@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from quorate.chaos.checkers import CHECKERS, Evidence, check
-from quorate.chaos.checkers.evidence import ENDED, EVERYONE, Fault, Sight
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
+from quorate.cluster.state_machine.commands import Cancel, Leave, Retry
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.chaos.staged_runs import StagedRun
 
@@ -307,6 +308,7 @@ def test_a_node_that_was_given_an_empty_disk_may_begin_with_an_older_term(run: A
     [
         ("follower", "node1", ENDED, 10.1, 4, Status.HELD),
         ("candidate", EVERYONE, ENDED, 10.1, 4, Status.HELD),
+        ("follower", "node1", REPLACED, 10.1, 4, Status.HELD),
         ("follower", "node1", ENDED, 10.1, 3, Status.BROKEN),
         ("follower", "node1", ENDED, 20.0, 4, Status.BROKEN),
         ("leader", "node1", ENDED, 10.1, 4, Status.BROKEN),
@@ -322,6 +324,47 @@ def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
     faults = [Fault("fault", target, killed_at, 25.0, {bite: 1})]
 
     assert KNOWN["raft"].check(Evidence(sights=sights, faults=faults)).status is status
+
+
+def _terms(*seen: tuple[float, int]) -> list[Sight]:
+    return [Sight(at, "node1", "follower", term, 0, 0, "") for at, term in seen]
+
+
+def _kill(at: float) -> Fault:
+    return Fault("killed", "node1", at, at + 0.1, {ENDED: 1})
+
+
+@pytest.mark.parametrize("killed_at", [9.0, 11.0])
+def test_a_kill_at_another_time_does_not_excuse_a_lower_term(killed_at: float) -> None:
+    evidence = Evidence(sights=_terms((10.0, 5), (10.5, 4)), faults=[_kill(killed_at)])
+
+    assert KNOWN["raft"].check(evidence).status is Status.BROKEN
+
+
+def test_a_term_that_was_lost_once_does_not_count_as_stored_later() -> None:
+    sights = _terms((10.0, 5), (15.0, 4), (20.0, 5), (25.0, 4))
+
+    evidence = Evidence(sights=sights, faults=[_kill(10.1), _kill(20.1)])
+
+    assert KNOWN["raft"].check(evidence).status is Status.HELD
+
+
+def test_one_request_explains_only_one_change_in_the_log() -> None:
+    run = StagedRun()
+    for name in run.workers:
+        run.do(Leave(name))
+    run.submit()
+    (task_id,) = run.priorities
+    for command in (Cancel(task_id), Retry(task_id), Cancel(task_id)):
+        run.do(command)
+    cancel = Row("client", "cancel", {"id": task_id}, "r", 0.0, 1.0, Type.INFO)
+    failed = cancel._replace(type=Type.FAIL, value="no_quorum")
+
+    def status(*rows: Row) -> Status:
+        return KNOWN["witness"].check(Evidence(rows=rows, logs={"node1": run.log})).status
+
+    assert status(cancel, cancel, failed) is Status.HELD
+    assert status(cancel, failed) is Status.BROKEN
 
 
 def test_a_node_that_was_asked_too_seldom_since_it_never_answers_does_not_serve(run: Any) -> None:
