@@ -7,6 +7,8 @@ then, nodes can be rolled back to the previous release. New commands, fields and
 proposed and applied only after the version has been raised to the one that introduced them. Before
 that, every entry gives the same replies, events and snapshots as with the previous release.
 
+Quorate 0.1.0 supports versions up to 2, and 0.2.0 up to 3.
+
 Version 2: a run's progress is kept for the next run (`leases.grant`).
 
 Version 3:
@@ -30,6 +32,9 @@ Version 3:
 - Short tasks are prefetched for workers that ask for it (`scheduler.lease_ahead`).
 - One command accepts many results (`outcomes.complete_batch`).
 - Events of manual actions record the user (`commands.Signed`).
+
+Version 4:
+- Snapshots have format 3 (`snapshot/format.py`).
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.state import State
 
-NEWEST_VERSION = 3  # The newest version that this program supports.
+NEWEST_VERSION = 4  # The newest version that this program supports.
 
 
 def raise_version(state: State, command: RaiseVersion) -> Noted:

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.model import Run, Task, Worker
 from quorate.cluster.state_machine.schedules.records import Schedule
 from quorate.cluster.state_machine.tasks.operations import Operation
 
-SNAPSHOT_VERSION = 2  # The newest version that this program supports.
+SNAPSHOT_VERSION = 3  # The newest version that this program supports.
 
 Section = tuple[Any, ...]  # The section's sequence number, its type, and its content.
 
@@ -62,20 +62,45 @@ class Form(NamedTuple):
     fields: Mapping[type, tuple[str, ...]]
 
 
-_RULES_OF_FORM_2 = 3  # The first state machine version that uses snapshot format 2.
-_FORM_1 = Form(
-    1,
-    HEADER[: HEADER.index("machine_version") + 1],
-    MappingProxyType(
-        {
-            Task: FIELDS[Task][: FIELDS[Task].index("expires_at_ms") + 1],
-            Run: FIELDS[Run][: FIELDS[Run].index("timeline") + 1],
-            Worker: FIELDS[Worker][: FIELDS[Worker].index("newest_token") + 1],
-            Operation: FIELDS[Operation][: FIELDS[Operation].index("finished_ms") + 1],
-        }
+def _released(version: int, *, header: str, last: Mapping[type, str]) -> Form:
+    """A released format, whose header and records end with the named fields."""
+    stored = {
+        record: FIELDS[record][: FIELDS[record].index(name) + 1] for record, name in last.items()
+    }
+    return Form(version, HEADER[: HEADER.index(header) + 1], MappingProxyType(stored))
+
+
+# Each format, after the first state machine version that uses it. The newest comes first.
+_FORMS = (
+    (4, Form(SNAPSHOT_VERSION, HEADER, FIELDS)),
+    (
+        3,
+        _released(
+            2,
+            header="calendar_offset_ms",
+            last={
+                Task: "has_key",
+                Run: "code_version",
+                Worker: "ahead",
+                Operation: "by",
+                Schedule: "skipped",
+            },
+        ),
+    ),
+    (
+        0,
+        _released(
+            1,
+            header="machine_version",
+            last={
+                Task: "expires_at_ms",
+                Run: "timeline",
+                Worker: "newest_token",
+                Operation: "finished_ms",
+            },
+        ),
     ),
 )
-_FORM_2 = Form(2, HEADER, FIELDS)
 
 
 def form_of(machine_version: int) -> Form:
@@ -83,4 +108,4 @@ def form_of(machine_version: int) -> Form:
 
     Every release that supports *machine_version* can read this format.
     """
-    return _FORM_2 if machine_version >= _RULES_OF_FORM_2 else _FORM_1
+    return next(form for first, form in _FORMS if machine_version >= first)
