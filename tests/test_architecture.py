@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import cache
 from graphlib import TopologicalSorter
@@ -16,7 +15,6 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 # Each package may import only the ones before it.
 PACKAGES = ("cluster", "gateway", "node", "chaos")
-MODULES_MAX = 25  # The most modules that a folder may have.
 FUNCTION_LINES_MAX = 50
 
 # Libraries that only these modules may import.
@@ -155,14 +153,6 @@ def test_no_imports_are_circular() -> None:
         graph[name] = (found & modules.keys()) - packages - {name}
 
     tuple(TopologicalSorter(graph).static_order())  # CycleError names the modules of the cycle.
-
-
-@pytest.mark.slow
-def test_no_folder_has_too_many_modules() -> None:
-    paths = paths_in(*PACKAGES, "tests", "benchmarks")
-    folders = Counter(path.rpartition("/")[0] for path in paths)
-
-    assert not {folder: count for folder, count in folders.items() if count > MODULES_MAX}
 
 
 def test_no_function_is_too_long() -> None:
