@@ -1,4 +1,4 @@
-"""Streams a snapshot file as a backup, and saves such a stream to a file.
+"""Streams a snapshot file as a backup, and saves such a stream to a file or a pipe.
 
 The checksums are verified both when the snapshot is read and when the backup is written. A file is
 renamed to its final name only when it is complete and durable.
@@ -7,14 +7,20 @@ renamed to its final name only when it is complete and durable.
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
+import stat
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.raft.storage import Draft, Storage, open_draft
 from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader
+
+_READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 
 
 class SnapshotCopy:
@@ -51,17 +57,76 @@ class SnapshotCopy:
         return part
 
 
-async def save(parts: AsyncIterator[bytes], path: Path) -> int:
-    """Write a backup to the file *path*, and return its size.
+class Pipe:
+    """A target that cannot take back what it was given: a pipe, a device, or an open file."""
 
-    An existing file is replaced only once the backup is complete.
+    def __init__(self, file: BinaryIO, name: str) -> None:
+        self.name = name
+        self.written_bytes = 0
+        self._file = file
+
+    def write(self, part: bytes) -> None:
+        """Write all of *part*. This blocks."""
+        rest = memoryview(part)
+        while rest:
+            count = self._file.write(rest)
+            if count is None:  # The file is not in blocking mode, and is full.
+                raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+            self.written_bytes += count
+            rest = rest[count:]
+        self._file.flush()
+
+
+@asynccontextmanager
+async def opened(target: Path | BinaryIO) -> AsyncIterator[Path | Pipe]:
+    """Prepare *target* for `save`, which must not replace a named pipe, a device or a link.
+
+    For a named pipe, this waits until it has a reader.
+
+    Raises:
+        StorageError: *target* cannot be opened.
+    """
+    if not isinstance(target, Path):
+        yield Pipe(target, str(getattr(target, "name", "the stream")))
+        return
+    with _explained(str(target)):
+        while (found := await asyncio.to_thread(_open, target)) is None:  # noqa: ASYNC110
+            await asyncio.sleep(_READER_SECONDS)
+    if isinstance(found, Path):
+        yield found
+        return
+    with found:
+        yield Pipe(found, str(target))
+
+
+def _open(path: Path) -> Path | BinaryIO | None:
+    """Return the file to replace, the open pipe or device, or None for a pipe without a reader."""
+    mode = path.stat().st_mode if path.exists() else stat.S_IFREG
+    if stat.S_ISREG(mode) or stat.S_ISDIR(mode):
+        return Path(os.path.realpath(path)) if path.is_symlink() else path
+    try:
+        # A blocking open of a pipe could not be cancelled.
+        descriptor = os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+    except OSError as error:
+        if error.errno == errno.ENXIO and stat.S_ISFIFO(mode):
+            return None
+        raise
+    os.set_blocking(descriptor, True)
+    return os.fdopen(descriptor, "wb", buffering=0)
+
+
+async def save(parts: AsyncIterator[bytes], target: Path | Pipe) -> int:
+    """Write a backup to *target*, and return its size.
+
+    An existing file is replaced only once the backup is complete. A pipe gets the bytes as they
+    arrive, so after an error it may have got a part of the backup.
 
     Raises:
         StorageDamaged: the backup is damaged or incomplete.
         StorageError: the file cannot be written, for example because the disk is full.
     """
     loop, size = asyncio.get_running_loop(), 0
-    file = _BackupFile(path)
+    file = _BackupFile(target)
     thread = ThreadPoolExecutor(1, thread_name_prefix="backup")
     try:
         await loop.run_in_executor(thread, file.open)
@@ -78,41 +143,48 @@ async def save(parts: AsyncIterator[bytes], path: Path) -> int:
 
 
 class _BackupFile:
-    """A new backup file. All methods block."""
+    """A backup that is being checked and written. All methods block."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, target: Path | Pipe) -> None:
+        self._target = target
+        self._name = target.name if isinstance(target, Pipe) else str(target)
         self._reader = FrameReader()
         self._draft: Draft | None = None
 
     def open(self) -> None:
-        if self._path.is_dir():
-            raise StorageError(f"cannot write {self._path}: it is a directory")
-        with self._explained():
-            self._draft = open_draft(self._path.parent, prefix=f".{self._path.name[:100]}.")
+        if isinstance(self._target, Pipe):
+            return
+        if self._target.is_dir():
+            raise StorageError(f"cannot write {self._name}: it is a directory")
+        with _explained(self._name):
+            self._draft = open_draft(self._target.parent, prefix=f".{self._target.name[:100]}.")
 
     def add(self, part: bytes) -> None:
-        assert self._draft is not None, "open() was called"
-        with self._explained():
+        with _explained(self._name):
             for _ in self._reader.feed(part):
                 pass
-            self._draft.add(part)
+            if isinstance(self._target, Pipe):
+                self._target.write(part)
+            else:
+                assert self._draft is not None, "open() was called"
+                self._draft.add(part)
 
     def commit(self) -> None:
-        assert self._draft is not None, "open() was called"
-        with self._explained():
+        with _explained(self._name):
             self._reader.finish()
-            self._draft.commit(self._path.name)
+            if self._draft is not None:
+                self._draft.commit(self._target.name)
 
     def discard(self) -> None:
         if self._draft is not None:
             self._draft.discard()
 
-    @contextmanager
-    def _explained(self) -> Iterator[None]:
-        try:
-            yield
-        except FrameDamaged as error:
-            raise StorageDamaged(f"the backup is {error}") from None
-        except OSError as error:
-            raise StorageError(f"cannot write {self._path}: {error.strerror}") from error
+
+@contextmanager
+def _explained(name: str) -> Iterator[None]:
+    try:
+        yield
+    except FrameDamaged as error:
+        raise StorageDamaged(f"the backup is {error}") from None
+    except OSError as error:
+        raise StorageError(f"cannot write {name}: {error.strerror or error}") from error

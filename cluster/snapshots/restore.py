@@ -9,8 +9,9 @@ ids and addresses. The new cluster has a new cluster id, so it refuses nodes of 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from quorate.cluster import codec
 from quorate.cluster.errors import StorageDamaged, StorageError, UnsupportedVersion
@@ -36,7 +37,7 @@ class Backup(NamedTuple):
     place: Place
 
 
-def read_backup(path: Path) -> Backup:
+def read_backup(source: Path | BinaryIO) -> Backup:
     """Read and check the whole file. This blocks for about 10 seconds per million tasks.
 
     Raises:
@@ -44,30 +45,31 @@ def read_backup(path: Path) -> Backup:
         UnsupportedVersion: a newer version of Quorate made it.
         StorageError: the file cannot be read.
     """
+    name = str(source if isinstance(source, Path) else getattr(source, "name", "the stream"))
     try:
-        contents = _contents(path)
-        place = file.parse_place(next(contents), source=str(path))
+        contents = _contents(source)
+        place = file.parse_place(next(contents), source=name)
         loader = codec.StateMachineLoader()
         for section in contents:
             loader.feed(section)
         machine = loader.finish()
     except FrameDamaged as error:
-        raise StorageDamaged(f"{path} is {error}. Use another backup") from None
+        raise StorageDamaged(f"{name} is {error}. Use another backup") from None
     except OSError as error:
-        raise StorageError(f"cannot read {path}: {error.strerror}") from error
+        raise StorageError(f"cannot read {name}: {error.strerror}") from error
     if machine.version > NEWEST_VERSION:
         raise UnsupportedVersion(
-            f"{path} comes from a newer version of Quorate, with state machine version "
+            f"{name} comes from a newer version of Quorate, with state machine version "
             f"{machine.version}; this program supports versions up to {NEWEST_VERSION}. "
             "Upgrade Quorate first"
         )
     return Backup(machine, place)
 
 
-def _contents(path: Path) -> Iterator[bytes]:
+def _contents(source: Path | BinaryIO) -> Iterator[bytes]:
     reader = FrameReader()
-    with path.open("rb") as source:
-        while part := source.read(READ_BYTES):
+    with source.open("rb") if isinstance(source, Path) else nullcontext(source) as opened:
+        while part := opened.read(READ_BYTES):
             yield from reader.feed(part)
     reader.finish()
 

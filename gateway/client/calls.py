@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from os import PathLike
 from pathlib import Path
-from typing import Any, Literal, TypedDict, Unpack
+from typing import Any, BinaryIO, Literal, TypedDict, Unpack
 
 from quorate.gateway.client.backup import save_backup
 from quorate.gateway.client.events import EventSource
@@ -259,21 +260,22 @@ class Pages(Calls):
             async for event in events:
                 yield event
 
-    async def backup(self, path: str | Path) -> int:
+    async def backup(self, path: str | Path | BinaryIO) -> int:
         """Save a consistent copy of all the cluster's data as *path*, and return its size in bytes.
 
         The copy contains everything that was acknowledged before the call. The file is renamed to
         *path* only after it is complete and has been checked. An existing file at *path* is
-        replaced at that point.
+        replaced at that point. A named pipe, a device or an open file gets the bytes as they
+        arrive.
 
         Raises:
-            StorageError: the file cannot be written.
+            StorageError: the file cannot be written, or a pipe got only a part of the backup.
             NoQuorum: no node sent a complete backup.
         """
         patience = self._caller.patience_seconds
         return await save_backup(
             self._caller.urls,
-            Path(path),
+            Path(path) if isinstance(path, str | PathLike) else path,
             patience_seconds=patience,
             credentials=self._caller.credentials,
         )

@@ -22,9 +22,9 @@ from quorate.gateway.client.urls import without_password
 
 Object = dict[str, Any]
 
-# Nodes send keep-alive messages every 15 seconds. A node that is silent for three times as long has
-# failed.
-SILENCE_SECONDS = 45.0
+# Nodes send keep-alive messages every 15 seconds. If one is 5 seconds late, the stream moves to
+# another node, which loses nothing.
+SILENCE_SECONDS = 20.0
 CONNECT_SECONDS = 3.0
 # Time limit for the response headers. A frozen node accepts connections, but sends no headers.
 ANSWER_SECONDS = 5.0

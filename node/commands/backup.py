@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import io
+import os
+import sys
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
@@ -18,41 +22,46 @@ from quorate.node.commands.output import as_json
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @client_options
-def backup(*, file: Path, url: str, patience: float, wants_json: bool) -> int:
+def backup(*, file: str, url: str, patience: float, wants_json: bool) -> int:
     """Save a consistent copy of all data as FILE, while the cluster runs.
 
     The copy contains everything that was acknowledged before the command. If FILE already exists,
-    it is replaced only after the new copy is complete and verified.
+    it is replaced only after the new copy is complete and verified. If FILE is -, the copy goes to
+    standard output.
     """
+    target = _target(file)
+    is_piped = not isinstance(target, Path)
 
     async def work(client: Client) -> int:
-        size = await client.backup(file)
-        answer = {"file": str(file), "bytes": size}
-        click.echo(as_json(answer) if wants_json else f"{file}: {size:,} bytes")
+        size = await client.backup(target)
+        said = f"{_name(target)}: {size:,} bytes"
+        click.echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
         return 0
 
     return with_client(url, patience, work)
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @click.option(
     "--data",
     type=click.Path(path_type=Path),
     help="Data directory to create; if it exists, it must be empty.",
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
-def restore(*, file: Path, data: Path | None, is_check: bool) -> int:
+def restore(*, file: str, data: Path | None, is_check: bool) -> int:
     """Restore the backup FILE into a data directory, from which a new cluster can start.
 
-    Start one node with this directory, and all other nodes with empty directories.
+    Start one node with this directory, and all other nodes with empty directories. If FILE is -,
+    the backup is read from standard input.
     """
     if is_check is (data is not None):
         raise click.UsageError("give either --data or --check")
-    content = read_backup(file)
-    click.echo(f"{file} is complete: {_summary(content)}")
+    source = _standard(0, "rb", "standard input") if file == "-" else Path(file)
+    content = read_backup(source)
+    click.echo(f"{_name(source)} is complete: {_summary(content)}")
     if data is not None:
         host = RealHost()
         cluster_id = host.token()
@@ -62,6 +71,29 @@ def restore(*, file: Path, data: Path | None, is_check: bool) -> int:
             " this directory, and all other nodes with empty data directories"
         )
     return 0
+
+
+def _target(file: str) -> Path | BinaryIO:
+    """Where the backup goes. Standard output has other names than `-`, such as /dev/stdout."""
+    output = sys.stdout.fileno()
+    try:
+        is_output = file == "-" or os.path.samestat(Path(file).stat(), os.fstat(output))
+    except OSError:
+        is_output = False
+    return _standard(output, "wb", "standard output") if is_output else Path(file)
+
+
+def _standard(descriptor: int, mode: str, name: str) -> BinaryIO:
+    """Return a standard stream, unbuffered and with a *name* for messages."""
+    if os.isatty(descriptor):
+        raise click.UsageError(f"{name} is a terminal, and a backup is binary: use a file or pipe")
+    stream = io.FileIO(descriptor, mode, closefd=False)
+    stream.name = name
+    return stream
+
+
+def _name(file: Path | BinaryIO) -> str:
+    return str(file) if isinstance(file, Path) else file.name
 
 
 def _summary(content: Backup) -> str:

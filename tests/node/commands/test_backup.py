@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import pty
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -55,6 +58,63 @@ def test_a_file_that_cannot_be_written_is_named(
     assert done.returncode == 1
     assert done.stderr == "quorate: cannot write missing/b: No such file or directory\n"
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_backup_goes_through_a_pipe_into_a_check(
+    command_line: CommandLine, small_cluster: list[str], tmp_path: Path
+) -> None:
+    with backing_up(command_line, small_cluster[0], subprocess.PIPE) as saving:
+        checked = subprocess.run(
+            command_line.command("restore", "--check", "-"),
+            stdin=saving.stdout,
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        said = saving.stderr.read()
+
+    assert checked.stdout.startswith("standard input is complete: ")
+    assert (saving.returncode, said.partition(":")[0]) == (0, "standard output")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_backup_fails_if_the_reader_of_its_pipe_has_ended(
+    command_line: CommandLine, small_cluster: list[str]
+) -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+
+    with backing_up(command_line, small_cluster[0], writing) as saving:
+        said = saving.stderr.read()
+    os.close(writing)
+
+    assert (saving.returncode, said) == (1, "quorate: cannot write standard output: Broken pipe\n")
+
+
+def test_a_backup_is_not_written_to_a_terminal(
+    command_line: CommandLine, small_cluster: list[str]
+) -> None:
+    screen, terminal = pty.openpty()
+
+    with backing_up(command_line, small_cluster[0], terminal) as saving:
+        said = saving.stderr.read()
+    os.close(terminal)
+    os.close(screen)
+
+    assert saving.returncode == 2
+    assert "standard output is a terminal" in said
+
+
+def backing_up(command_line, url, output):
+    return subprocess.Popen(
+        command_line.command("backup", "-", "--url", url),
+        cwd=command_line.directory,
+        env=command_line.environment,
+        stdout=output,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
 
 
 @pytest.mark.slow
