@@ -10,7 +10,7 @@ import json
 import time
 from collections import Counter
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import click
 
@@ -24,7 +24,8 @@ from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulat
 from quorate.chaos.simulation.trace import Narrator, Recorder
 from quorate.chaos.simulation.workload_profiles import PROFILES
 from quorate.chaos.soak.commands import soak_command
-from quorate.node.commands.options import SECONDS_MAX, Number
+from quorate.node.commands.options import FILE, SECONDS_MAX, Number
+from quorate.node.terminal import echo
 
 BROKEN, INCONCLUSIVE = 1, 2
 MINUTES_MAX = SECONDS_MAX // 60
@@ -45,7 +46,7 @@ _bug = click.option(
     help="Run with this planted bug; `chaos simulate --bug list` lists all bugs.",
 )
 _plan = click.option(
-    "--plan", "plan_file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    "--plan", "plan_file", type=click.File("rb"),
     help="Read the workload and faults from this plan file, which `chaos shrink` writes.",
 )  # fmt: skip
 
@@ -109,14 +110,14 @@ def simulate_seeds(
             _tell(report, terms)
     summary = tally.as_json(wall_seconds=time.monotonic() - began)
     if as_json:
-        click.echo(json.dumps(summary))
+        echo(json.dumps(summary))
     else:
-        click.echo(
+        echo(
             "all promises held in {held} of {seeds} runs; {simulated_hours} hours were simulated "
             "in {wall_seconds} s ({simulated_hours_per_wall_hour} times as fast as real time), "
             "with {acknowledged} acknowledged requests and {terms} Raft terms".format(**summary)
         )
-        click.echo(_bites(tally.happened))
+        echo(_bites(tally.happened))
     if tally.broken:
         return BROKEN
     return 0 if tally.held else INCONCLUSIVE
@@ -137,7 +138,7 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
     missed = 0
     for name in names or sorted(bugs()):
         caught = seeds_until_caught(name, first_seed=first_seed, seeds_max=seeds)
-        click.echo(json.dumps(caught | {"removes": bugs()[name].removes}))
+        echo(json.dumps(caught | {"removes": bugs()[name].removes}))
         missed += caught["seeds"] is None
     return BROKEN if missed else 0
 
@@ -148,7 +149,7 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
 @_profile
 @_bug
 @_plan
-@click.option("--svg", type=click.Path(dir_okay=False, path_type=Path),
+@click.option("--svg", type=FILE,
               help="Draw the messages between nodes into this SVG file.")  # fmt: skip
 @click.option("--since", type=Number(0, SECONDS_MAX),
               help="Draw from this time, in seconds; by default 1 s before --until.")  # fmt: skip
@@ -159,7 +160,7 @@ def replay(
     nodes: int | None,
     profile: str | None,
     bug: str | None,
-    plan_file: Path | None,
+    plan_file: BinaryIO | None,
     svg: Path | None,
     since: float | None,
     until: float | None,
@@ -170,7 +171,7 @@ def replay(
     plan = _plan_of(seed, terms, plan_file)
     with plant(bug):
         simulation = Simulation(plan)
-        Narrator(simulation, click.echo)
+        Narrator(simulation, echo)
         recorder = None
         if svg is not None:
             end = until if until is not None else simulate(plan, bug=bug).seconds
@@ -179,8 +180,8 @@ def replay(
         report = simulation.run_quietly()
     if recorder is not None and svg is not None:
         svg.write_text(recorder.svg())
-        click.echo(f"{len(recorder.arrows)} messages drawn in {svg}")
-    click.echo(f"{report.verdict} after {report.seconds:.2f} s, trace {report.trace_hash}")
+        echo(f"{len(recorder.arrows)} messages drawn in {svg}")
+    echo(f"{report.verdict} after {report.seconds:.2f} s, trace {report.trace_hash}")
     return _status(report)
 
 
@@ -192,14 +193,14 @@ def replay(
 @_plan
 @click.option("--tries", type=click.IntRange(min=1), default=200, show_default=True,
               help="Maximum number of simulations.")  # fmt: skip
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path),
+@click.option("--out", type=FILE,
               help="File for the smaller run's plan; by default seed-SEED.json.")  # fmt: skip
 def shrink(
     seed: int,
     nodes: int | None,
     profile: str | None,
     bug: str | None,
-    plan_file: Path | None,
+    plan_file: BinaryIO | None,
     tries: int,
     out: Path | None,
 ) -> int:
@@ -213,7 +214,7 @@ def shrink(
     plan = _plan_of(seed, terms, plan_file)
     first = simulate(plan, bug=bug)
     if first.verdict is not Verdict.BROKEN:
-        click.echo(f"seed {seed} breaks no promise: {first.verdict}")
+        echo(f"seed {seed} breaks no promise: {first.verdict}")
         return INCONCLUSIVE
     rule = first.violations[0].rule
 
@@ -221,18 +222,18 @@ def shrink(
         return any(violation.rule == rule for violation in simulate(candidate, bug=bug).violations)
 
     found = smaller(plan, fails, tries=tries)
-    click.echo(f"reduced {len(plan.faults)} faults to {len(found.faults)}; still broken: {rule}")
+    echo(f"reduced {len(plan.faults)} faults to {len(found.faults)}; still broken: {rule}")
     for fault in found.faults:
-        click.echo(f"  {fault}")
+        echo(f"  {fault}")
     target = out or Path(f"seed-{seed}.json")
     target.write_text(json.dumps(found.as_json()) + "\n")
-    click.echo(f"  {_command('replay', seed, Terms(bug=bug))} --plan {target}")
+    echo(f"  {_command('replay', seed, Terms(bug=bug))} --plan {target}")
     return BROKEN
 
 
-def _plan_of(seed: int, terms: Terms, plan_file: Path | None) -> Plan:
+def _plan_of(seed: int, terms: Terms, plan_file: BinaryIO | None) -> Plan:
     if plan_file is not None:
-        return Plan.from_json(json.loads(plan_file.read_bytes()))
+        return Plan.from_json(json.loads(plan_file.read()))
     return terms.plan(seed)
 
 
@@ -243,7 +244,7 @@ def _check_bug(name: str | None) -> None:
 
 def _list_bugs() -> int:
     for bug in bugs().values():
-        click.echo(f"{bug.name:30} removes the rule: {bug.removes}")
+        echo(f"{bug.name:30} removes the rule: {bug.removes}")
     return 0
 
 
@@ -256,11 +257,11 @@ def _bites(happened: Counter[str]) -> str:
 
 
 def _tell(report: Report, terms: Terms) -> None:
-    click.echo(f"seed {report.plan.seed}: {report.verdict}")
+    echo(f"seed {report.plan.seed}: {report.verdict}")
     for violation in report.violations:
-        click.echo(f"  {violation}")
+        echo(f"  {violation}")
     for verb in ("replay", "shrink"):
-        click.echo(f"  {_command(verb, report.plan.seed, terms)}")
+        echo(f"  {_command(verb, report.plan.seed, terms)}")
 
 
 def _command(verb: str, seed: int, terms: Terms) -> str:

@@ -22,8 +22,8 @@ from quorate.chaos.report.record import of_experiment
 from quorate.chaos.report.wording import witness_told
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.errors import QuorateError
-
-FILE = click.Path(dir_okay=False, path_type=Path)
+from quorate.node.commands.options import FILE
+from quorate.node.terminal import echo
 
 
 def place_for(report: Path | None, *, usual: str) -> Path:
@@ -76,7 +76,7 @@ def list_experiments() -> int:
     """List the experiments with the question that each one answers."""
     width = max(map(len, SHEETS))
     for sheet in SHEETS.values():
-        click.echo(f"{sheet.name:<{width}}  {sheet.question}")
+        echo(f"{sheet.name:<{width}}  {sheet.question}")
     return 0
 
 
@@ -112,7 +112,7 @@ def run_experiment(
     prediction = "" if as_json else _ask(sheet)
     if not as_json:
         slow = "" if target == LOCAL else " If the image must be built, this takes minutes."
-        click.echo(f"Starting the cluster.{slow}\n")
+        echo(f"Starting the cluster.{slow}\n")
 
     narrate = partial(_narrate, as_json=as_json)
     try:
@@ -131,20 +131,20 @@ def run_experiment(
     write(record, file)
     if as_json:
         told = {"findings": record.findings, "report": str(file)}
-        click.echo(json.dumps(_summary(outcome) | told))
+        echo(json.dumps(_summary(outcome) | told))
     else:
         _tell(outcome, record)
         if not is_broken:
-            click.echo(f"\n{record.onward}: {record.onward_command}")
-        click.echo(f"\nReport: {file}")
+            echo(f"\n{record.onward}: {record.onward_command}")
+        echo(f"\nReport: {file}")
     return int(outcome.status)
 
 
 def _narrate(told: Told, *, as_json: bool) -> None:
     if as_json:
-        click.echo(json.dumps(told._asdict()))
+        echo(json.dumps(told._asdict()))
     elif not told.is_detail:  # Lines marked as details appear only in the report.
-        click.echo(f"{told.at:+8.2f} s  {told.text}")
+        echo(f"{told.at:+8.2f} s  {told.text}")
 
 
 def refuse(error: QuorateError | TimeoutError) -> int:
@@ -152,17 +152,17 @@ def refuse(error: QuorateError | TimeoutError) -> int:
     said, instead = str(error), f"--target {LOCAL}"
     if isinstance(error, Unsupported) and instead not in said:
         said += f"; {instead} needs no Docker"
-    click.echo(f"quorate: {said}", err=True)
+    echo(f"quorate: {said}", err=True)
     return INCONCLUSIVE
 
 
 def _ask(sheet: Sheet) -> str:
     """Ask the user for a prediction, if there is a terminal; otherwise return an empty string."""
-    click.echo(f"{sheet.question}\n\nMake a prediction: {sheet.prediction}\n")
+    echo(f"{sheet.question}\n\nMake a prediction: {sheet.prediction}\n")
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return ""
     said: str = click.prompt("Your answer (Enter to skip)", default="", show_default=False)
-    click.echo("")
+    echo("")
     return said
 
 
@@ -175,15 +175,15 @@ def _summary(outcome: Outcome) -> dict[str, object]:
 
 
 def _tell(outcome: Outcome, record: Record) -> None:
-    click.echo(f"\n{headline(record)}\n")
-    click.echo(f"  {'verdict':12}  {'promise':20} {'checked':7}  reason")
+    echo(f"\n{headline(record)}\n")
+    echo(f"  {'verdict':12}  {'promise':20} {'checked':7}  reason")
     for name, verdict in outcome.verdicts.items():
         if name in outcome.sheet.promises:
-            click.echo(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
+            echo(f"  {verdict.status.word:12}  {name:20} {verdict.checked:7}  {verdict.why}")
             for each in verdict.witness:
-                click.echo(f"                {witness_told(each)}")
+                echo(f"                {witness_told(each)}")
     # Repeat the verdict below the table, because users look at the end of the output first.
-    click.echo(f"\n{headline(record)}\n\n{record.why}")
+    echo(f"\n{headline(record)}\n\n{record.why}")
 
 
 @click.command("heal", short_help="Undo faults left behind by killed runs.")
@@ -198,14 +198,14 @@ def heal_runs(*, down: bool) -> int:
     is_all_well = True
     for left in all_journals():
         if left.runner.is_alive():
-            click.echo(f"process {left.runner.pid}: run still in progress, nothing changed")
+            echo(f"process {left.runner.pid}: run still in progress, nothing changed")
             continue
         try:
             told = heal(left, is_going=down)
         except QuorateError as error:
             is_all_well = False
-            click.echo(f"process {left.runner.pid}: faults not undone: {error}", err=True)
+            echo(f"process {left.runner.pid}: faults not undone: {error}", err=True)
             continue
         for line in told or ["nothing to undo"]:
-            click.echo(f"process {left.runner.pid}: {line}")
+            echo(f"process {left.runner.pid}: {line}")
     return 0 if is_all_well else 1

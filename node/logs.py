@@ -18,6 +18,7 @@ import time
 from datetime import UTC, datetime
 
 from quorate.gateway.tracing.active import current_ids
+from quorate.node.terminal import escaped
 
 # Matches addresses and numbers, which are ignored when deciding whether two errors are the same.
 _PLACES = re.compile(r"\S*:\d+\S*|\d+")
@@ -41,7 +42,7 @@ class LineFormatter(logging.Formatter):
             line += " trace_id={} span_id={}".format(*ids)
         if record.exc_info:
             line += f"\n{self.formatException(record.exc_info)}"
-        return line.replace("\r", "\\r").replace("\n", "\\n")
+        return escaped(line).replace("\n", "\\n")
 
 
 class JsonFormatter(logging.Formatter):
@@ -63,7 +64,7 @@ class JsonFormatter(logging.Formatter):
             row["trace_id"], row["span_id"] = ids
         if record.exc_info:
             row["traceback"] = self.formatException(record.exc_info)
-        return json.dumps(row, ensure_ascii=False)
+        return escaped(json.dumps(row, ensure_ascii=False))
 
 
 def configure_logging(process_name: str, *, level: str = "info") -> None:

@@ -61,6 +61,21 @@ IMPURE = CLOCKS | RANDOMNESS | {
 }  # fmt: skip
 IMPURE_CALLS = {"open", "print", "input", "hash", "id", "set", "frozenset", "float", "globals"}
 
+# Ways to print, and the modules that may use them. These modules escape what they print.
+PRINTING = re.compile(
+    r"print|pprint\b.*|rich\b.*|traceback\.print_\w+|logging\.(StreamHandler|basicConfig)"
+    r"|click\.(s?echo|echo_via_pager|confirm|prompt|progressbar|get_\w+_stream)"
+    r"|sys\.(__)?std(out|err)(__)?(?!\w)(?!\.(isatty|fileno|flush|encoding|reconfigure)\b).*"
+)
+SEAMS_OF_PRINTING = {
+    "node/terminal.py": "escapes and prints",
+    "node/logs.py": "its formatters escape each record",
+    "node/local/narration.py": "adds colours to escaped text",
+    "node/commands/__init__.py": "replaces a closed standard output",
+    "node/commands/calls.py": "asks an escaped question",
+    "chaos/commands.py": "asks a constant question",
+}
+
 NAMELESS = {"utils", "util", "helpers", "helper", "manager", "misc", "common", "data", "info"}
 
 
@@ -281,6 +296,19 @@ def test_no_http_client_of_ours_repeats_a_request_by_itself() -> None:
     assert not wrong
 
 
+def test_only_the_terminal_module_prints() -> None:
+    """Use `echo` of `node/terminal.py`, which escapes control characters."""
+    wrong = [
+        f"{module.path}:{line} uses {name}"
+        for module in source()
+        for name, line in (*module.imports, *_dotted_names(module))
+        if PRINTING.fullmatch(name)
+        and (module.path not in SEAMS_OF_PRINTING or name.endswith(("print", "echo")))
+    ]
+
+    assert not wrong
+
+
 def test_every_file_says_what_it_is() -> None:
     begins_with_docstring = re.compile(r'(\s|#.*\n)*r?"""\s*[^\s"]')
 
@@ -311,6 +339,19 @@ def test_only_packages_say_what_they_export() -> None:
     ]
 
     assert not wrong
+
+
+def _dotted_names(module: Module) -> Iterator[tuple[str, int]]:
+    """Each whole name such as `sys.stdout.write` that the module uses, and its line."""
+    inner = {id(node.value) for node in module.nodes if isinstance(node, ast.Attribute)}
+    for node in module.nodes:
+        if isinstance(node, ast.Attribute | ast.Name) and id(node) not in inner:
+            parts, first = [], node
+            while isinstance(first, ast.Attribute):
+                parts.append(first.attr)
+                first = first.value
+            if isinstance(first, ast.Name):
+                yield ".".join((first.id, *reversed(parts))), node.lineno
 
 
 def _name_of(module: Module) -> str:

@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 from quorate.chaos.targets.target import Kind, Unsupported
+from quorate.node.terminal import echo
 
 SUFFIXES: dict[Kind, str] = {"log": ".log", "snapshot": ".snapshot"}
 ASIDE = ".aside-"
@@ -66,9 +67,9 @@ def main() -> int:
         else:
             done = put_aside(Path(directory))
     except Unsupported as error:
-        sys.stderr.write(f"{error}\n")
+        echo(error, err=True)
         return 2
-    sys.stdout.write(done + "\n")
+    echo(done)
     return 0
 
 

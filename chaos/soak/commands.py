@@ -20,7 +20,8 @@ from quorate.chaos.soak.artifacts import keep
 from quorate.chaos.soak.runner import Soaked, soak
 from quorate.chaos.soak.schedule import draw
 from quorate.cluster.errors import QuorateError
-from quorate.node.commands.options import Number
+from quorate.node.commands.options import FILE, Number
+from quorate.node.terminal import echo
 
 SEEDS = 1_000_000
 MINUTES_MAX = 240.0
@@ -33,7 +34,7 @@ MINUTES_MAX = 240.0
 @port_option
 @click.option("--seed", type=click.IntRange(min=0),
               help="Seed for the choice of faults; by default a random one.")  # fmt: skip
-@click.option("--report", type=commands.FILE,
+@click.option("--report", type=FILE,
               help="File for the report; by default quorate-chaos-soak-SEED.html.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object at the end.")
 def soak_command(
@@ -56,11 +57,11 @@ def soak_command(
 
     def narrate(told: Told) -> None:
         if not (as_json or told.is_detail):
-            click.echo(f"{told.at:+8.2f} s  {told.text}")
+            echo(f"{told.at:+8.2f} s  {told.text}")
 
     if not as_json:
         for planned in draw(seed, minutes * 60):
-            click.echo(planned)
+            echo(planned)
     try:
         place = Place.of(target, http_port)
         soaked = run_to_the_end(soak(narrate, seconds=minutes * 60, seed=seed, place=place))
@@ -74,7 +75,7 @@ def soak_command(
         keep(soaked, folder)
         left["kept"] = str(folder)
     if as_json:
-        click.echo(json.dumps(soaked.summary() | {"findings": record.findings} | left))
+        echo(json.dumps(soaked.summary() | {"findings": record.findings} | left))
     else:
         _tell(soaked, record, left)
     return int(soaked.status)
@@ -82,20 +83,20 @@ def soak_command(
 
 def _tell(soaked: Soaked, record: Record, left: dict[str, str]) -> None:
     summary = soaked.summary()
-    click.echo(f"\n{commands.headline(record)}\n")
+    echo(f"\n{commands.headline(record)}\n")
     for name, counts in (summary["operations"] | summary["faults"]).items():
         if name != "total":
             told = ", ".join(f"{what}: {count}" for what, count in counts.items())
-            click.echo(f"  {name:20} {told}")
+            echo(f"  {name:20} {told}")
     for kind, why in soaked.left_out.items():
-        click.echo(f"  {kind:20} left out at least once: {why}")
-    click.echo("")
+        echo(f"  {kind:20} left out at least once: {why}")
+    echo("")
     for name, each in summary["verdicts"].items():
-        click.echo(f"  {each['status']:12}  {name:20} {each['checked']:9}  {each['why']}")
+        echo(f"  {each['status']:12}  {name:20} {each['checked']:9}  {each['why']}")
         for witness in soaked.verdicts[name].witness:
-            click.echo(f"                {witness}")
+            echo(f"                {witness}")
     # Repeat the headline below the table, because users see the end of the output first.
-    click.echo(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
+    echo(f"\n{commands.headline(record)}\n\nseed {soaked.seed}")
     if "kept" in left:
-        click.echo(f"\nHistory, events, node states, faults and logs: {left['kept']}")
-    click.echo(f"\nReport: {left['report']}")
+        echo(f"\nHistory, events, node states, faults and logs: {left['kept']}")
+    echo(f"\nReport: {left['report']}")

@@ -9,8 +9,10 @@ import errno
 import importlib
 import importlib.metadata
 import io
+import logging
 import os
 import sys
+import traceback
 from typing import NamedTuple
 
 import click
@@ -19,6 +21,7 @@ from click.shell_completion import shell_complete
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
+from quorate.node.terminal import echo, escaped
 
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"
@@ -90,6 +93,16 @@ class LazyGroup(click.Group):
             formatter.write_dl(rows)
 
 
+class _Verbatim(io.StringIO):
+    def isatty(self) -> bool:
+        return True  # Otherwise Click deletes escape sequences, which are to be shown.
+
+
+class _WarningFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return escaped(super().format(record))
+
+
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
@@ -108,7 +121,9 @@ def run() -> int:
     try:
         return _run()
     except click.ClickException as error:
-        error.show()
+        shown = _Verbatim()
+        error.show(shown)
+        echo(shown.getvalue().rstrip("\n"), err=True)
         return error.exit_code
     except ConfigurationError as error:
         return _complain(error, status=2)
@@ -141,6 +156,14 @@ def _prepare_output() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper) and "utf" not in sys.stdout.encoding.lower():
         # Escape characters that the encoding lacks, as standard error does by default.
         sys.stdout.reconfigure(errors="backslashreplace")
+    # Python itself prints tracebacks, and the warnings of commands that keep no log.
+    sys.excepthook = _print_traceback
+    if logging.lastResort is not None:
+        logging.lastResort.setFormatter(_WarningFormatter("quorate: %(message)s"))
+
+
+def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
+    echo("".join(traceback.format_exception(error)).rstrip(), err=True)
 
 
 def _run() -> int:
@@ -161,7 +184,7 @@ def _give_output_up() -> None:
 
 
 def _complain(error: object, *, status: int) -> int:
-    click.echo(f"quorate: {error}", err=True)
+    echo(f"quorate: {error}", err=True)
     return status
 
 

@@ -17,8 +17,9 @@ from quorate.cluster.state_machine.queries import Count
 from quorate.gateway.client.client import Client
 from quorate.gateway.schema.timestamps import written
 from quorate.node.commands.calls import number_of_tasks, with_client
-from quorate.node.commands.options import client_options
+from quorate.node.commands.options import DIRECTORY, client_options
 from quorate.node.commands.output import as_json
+from quorate.node.terminal import echo
 
 
 @click.command()
@@ -37,7 +38,7 @@ def backup(*, file: str, url: str, patience: float, wants_json: bool) -> int:
     async def work(client: Client) -> int:
         size = await client.backup(target)
         said = f"{_name(target)}: {size:,} bytes"
-        click.echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
+        echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
         return 0
 
     return with_client(url, patience, work)
@@ -47,7 +48,7 @@ def backup(*, file: str, url: str, patience: float, wants_json: bool) -> int:
 @click.argument("file", type=click.Path(allow_dash=True, readable=False))
 @click.option(
     "--data",
-    type=click.Path(path_type=Path),
+    type=DIRECTORY,
     help="Data directory to create; if it exists, it must be empty.",
 )
 @click.option("--check", "is_check", is_flag=True, help="Only check that FILE can be restored.")
@@ -61,12 +62,12 @@ def restore(*, file: str, data: Path | None, is_check: bool) -> int:
         raise click.UsageError("give either --data or --check")
     source = _standard(0, "rb", "standard input") if file == "-" else Path(file)
     content = read_backup(source)
-    click.echo(f"{_name(source)} is complete: {_summary(content)}")
+    echo(f"{_name(source)} is complete: {_summary(content)}")
     if data is not None:
         host = RealHost()
         cluster_id = host.token()
         write_data(content, data, cluster_id=cluster_id, wall_ms=host.wall_ms())
-        click.echo(
+        echo(
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"
             " this directory, and all other nodes with empty data directories"
         )

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from quorate.node.backups import BackupSettings
-from quorate.node.commands.options import SECONDS_MAX, Number, option
+from quorate.node.commands.options import DIRECTORY, SECONDS_MAX, Number, option
 
 
 def backup_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -23,7 +23,7 @@ def backup_options(command: Callable[..., int]) -> Callable[..., int]:
     @option(
         "--backup-dir",
         variable="QUORATE_BACKUP_DIR",
-        type=click.Path(file_okay=False, path_type=Path),
+        type=DIRECTORY,
         help="Directory for regular backups. If omitted, the node makes no regular backups.",
     )
     @option(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -11,6 +10,7 @@ import click
 
 from quorate.gateway.client.client import Client
 from quorate.node.commands.output import as_json
+from quorate.node.terminal import echo, echo_progress, escaped
 
 
 def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[int]]) -> int:
@@ -53,11 +53,11 @@ def confirm(question: str) -> None:
         click.UsageError: nobody can answer, because standard input has ended.
     """
     try:
-        click.confirm(question, abort=True, err=True)
+        click.confirm(escaped(question), abort=True, err=True)
     except click.Abort as abort:
         if not isinstance(abort.__context__, EOFError):
             raise
-        click.echo(err=True)  # Print a newline after the unanswered prompt.
+        echo(err=True)  # Print a newline after the unanswered prompt.
         raise click.UsageError(
             "cannot ask for confirmation, because standard input has ended: use --yes"
         ) from None
@@ -85,14 +85,14 @@ async def operated(
     """
     operation = await client.operation(operation_id)
     if not waits:
-        click.echo(as_json(operation) if wants_json else operation_id)
+        echo(as_json(operation) if wants_json else operation_id)
         return 0
     while not operation["finished"]:
         _show_progress(operation, done)
         await asyncio.sleep(PAUSE_SECONDS)
         operation = await client.operation(operation_id)
     _show_progress(operation, done)
-    click.echo(as_json(operation) if wants_json else f"{number_of_tasks(operation['done'])} {done}")
+    echo(as_json(operation) if wants_json else f"{number_of_tasks(operation['done'])} {done}")
     return 0
 
 
@@ -102,8 +102,5 @@ def number_of_tasks(count: int) -> str:
 
 
 def _show_progress(operation: dict[str, object], done: str) -> None:
-    if not sys.stderr.isatty():
-        return
-    end = "\n" if operation["finished"] else ""
-    line = f"\r{operation['done']:,} of {operation['total']:,} {done}{end}"
-    click.echo(line, err=True, nl=False)
+    line = f"{operation['done']:,} of {operation['total']:,} {done}"
+    echo_progress(line, is_last=bool(operation["finished"]))

@@ -13,6 +13,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_object, print_table
 from quorate.node.commands.roll import roll
 from quorate.node.local.cluster import wait_until
+from quorate.node.terminal import echo
 
 ADD_SECONDS = 60.0  # How long a new node may take to catch up.
 LEAD_SECONDS = 10.0  # How long the contacted node may take to learn of the new leader.
@@ -95,7 +96,7 @@ def lead(*, node_id: str | None, url: str, patience: float, wants_json: bool) ->
         if wants_json:
             _show(view, wants_json=True)
         else:
-            click.echo(f"{view['leader']} is the leader")
+            echo(f"{view['leader']} is the leader")
         return 0
 
     return with_client(url, patience, work)
@@ -123,13 +124,13 @@ async def _changed(client: Client, said: str, *, wants_json: bool) -> int:
     if wants_json:
         _show(await client.cluster(), wants_json=True)
     else:
-        click.echo(said)
+        echo(said)
     return 0
 
 
 def _show(view: Object, *, wants_json: bool) -> None:
     if wants_json:
-        click.echo(as_json(view))
+        echo(as_json(view))
         return
     print_object({name: value for name, value in view.items() if name != "members"})
     print_table(

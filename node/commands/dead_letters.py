@@ -11,6 +11,7 @@ from quorate.node.commands.calls import ListGroup, hand_down, operated, wait_opt
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_table
 from quorate.node.commands.task_actions import each
+from quorate.node.terminal import echo
 
 COLUMNS = ("id", "type", "queue", "attempts", "finished_at", "error")
 LEAST_FIRST = ("queue", "attempts", "finished_at")
@@ -56,7 +57,7 @@ def dlq(
         print_table(page["tasks"], COLUMNS, least_first=LEAST_FIRST, wants_json=wants_json)
         if page["total"] > len(page["tasks"]):
             shown = f"{len(page['tasks']):,} of {page['total']:,}"
-            click.echo(f"quorate: {shown} shown; use --limit to show more", err=True)
+            echo(f"quorate: {shown} shown; use --limit to show more", err=True)
         return 0
 
     return with_client(url, patience, work)

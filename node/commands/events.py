@@ -22,6 +22,7 @@ from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
 from quorate.node.runtime import run, unless_set
 from quorate.node.signals import stop_signal
+from quorate.node.terminal import echo
 
 PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
@@ -67,9 +68,9 @@ def events(
         while True:
             try:
                 async for event in source:
-                    click.echo(as_json(event) if wants_json else event_line(event))
+                    echo(as_json(event) if wants_json else event_line(event))
             except EventsGone as gone:
-                click.echo(f"quorate: {gone.detail}; some events were missed", err=True)
+                echo(f"quorate: {gone.detail}; some events were missed", err=True)
                 source.position = gone.oldest
 
     return _until_stopped(follow)
@@ -143,12 +144,12 @@ async def _show_entries(client: Client, index: int, *, wants_json: bool) -> tupl
     try:
         page = await client.call("cluster_log", {"from": index, "limit": PAGE_ENTRIES})
     except EntriesGone as gone:
-        click.echo(f"quorate: {gone.detail}; some entries were missed", err=True)
+        echo(f"quorate: {gone.detail}; some entries were missed", err=True)
         return gone.first, True
     for entry in page["entries"]:
         about = {name: value for name, value in entry.items() if name != "commands"}
         for command in entry["commands"]:
-            click.echo(as_json(about | command) if wants_json else command_line(entry, command))
+            echo(as_json(about | command) if wants_json else command_line(entry, command))
         index = entry["index"] + 1
     return index, index <= page["last"]
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from quorate.node.commands.options import (
+    FILE,
     allowed_hosts_option,
     http_tls_options,
     log_level_option,
@@ -43,7 +44,7 @@ from quorate.node.runtime import run
 @option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="File with the cluster's secret; required if --http can be reached from other hosts.",
 )
 @http_tls_options

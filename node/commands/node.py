@@ -16,6 +16,8 @@ from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
 from quorate.node.commands.options import (
     BYTES_MAX,
+    DIRECTORY,
+    FILE,
     LEASE_SECONDS_MIN,
     SECONDS_MAX,
     Number,
@@ -66,7 +68,7 @@ from quorate.node.runtime import run
     "--data",
     variable="QUORATE_DATA",
     required=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=DIRECTORY,
     help="Directory for this node's log and snapshots; created if missing.",
 )
 @option(
@@ -77,7 +79,7 @@ from quorate.node.runtime import run
 @option(
     "--secret-file",
     variable="QUORATE_SECRET_FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="File with the secret that all nodes share.",
 )
 @option(
@@ -118,14 +120,14 @@ from quorate.node.runtime import run
 @option(
     "--reports",
     variable="QUORATE_REPORTS",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=DIRECTORY,
     help="Directory with reports from `quorate chaos` to show in the dashboard.",
 )
 @backup_options
 @option(
     "--tokens-file",
     variable="QUORATE_TOKENS_FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE,
     help="TOML file with the access tokens for the HTTP API; reloaded when it changes.",
 )
 @http_tls_options

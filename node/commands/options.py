@@ -31,6 +31,24 @@ class Number(click.FloatRange):
         return number
 
 
+class FileName(click.Path):
+    """The path of a file or directory. It rejects `-`, which users expect to mean a stream."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if value == "-":
+            self.fail(
+                f"it must be a {self.name}, not standard input or output."
+                f" For a {self.name} called -, write ./-",
+                param,
+                ctx,
+            )
+        return super().convert(value, param, ctx)
+
+
+FILE = FileName(dir_okay=False, path_type=Path)
+DIRECTORY = FileName(file_okay=False, path_type=Path)
+
+
 # Parsers for option values. Click calls them with the string that the user gave.
 
 
@@ -115,24 +133,23 @@ log_level_option = option(
     help="Lowest level to log to standard error. QUORATE_LOG=json logs JSON lines.",
 )
 
-_FILE = click.Path(dir_okay=False, path_type=Path)
 _HTTP_TLS_OPTIONS = (
     option(
         "--http-tls-cert",
         variable="QUORATE_HTTP_TLS_CERT",
-        type=_FILE,
+        type=FILE,
         help="Certificate for HTTPS (PEM); reloaded when it changes.",
     ),
     option(
         "--http-tls-key",
         variable="QUORATE_HTTP_TLS_KEY",
-        type=_FILE,
+        type=FILE,
         help="Private key of the certificate for HTTPS (PEM).",
     ),
     option(
         "--http-tls-client-ca",
         variable="QUORATE_HTTP_TLS_CLIENT_CA",
-        type=_FILE,
+        type=FILE,
         help="CA that must have signed the certificates of HTTPS clients (PEM); default: clients"
         " need no certificate.",
     ),

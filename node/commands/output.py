@@ -3,42 +3,30 @@
 from __future__ import annotations
 
 import base64
-import json
-import os
-import re
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-import click
-
-# All control characters except line breaks and tabs. They are escaped, so that a task's data cannot
-# control the terminal.
-_CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
-
-
-def harmless(text: str) -> str:
-    """*text* with control characters escaped, as in `\\x1b`."""
-    return _CONTROL_CHARACTERS.sub(lambda found: repr(found[0])[1:-1], text)
+from quorate.node.terminal import echo, echo_heading, escaped, json_line
 
 
 def as_json(value: Any) -> str:
     """Return one line of JSON. Bytes are encoded as in the HTTP API."""
-    # Escape non-ASCII characters unless the output uses a Unicode encoding.
-    is_unicode = "utf" in (sys.stdout.encoding or "utf-8").lower()
-    return json.dumps(value, ensure_ascii=not is_unicode, default=_tagged)
+    return json_line(value, default=_tagged)
 
 
 def print_object(value: Mapping[str, Any], *, wants_json: bool = False) -> None:
     """Print one object as a line of JSON, or as text with a line for each field that is set."""
     if wants_json:
-        click.echo(as_json(value))
+        echo(as_json(value))
         return
-    shown = {name: member for name, member in value.items() if member not in (None, [], {}, "")}
+    shown = {
+        escaped(name): member for name, member in value.items() if member not in (None, [], {}, "")
+    }
     width = max(map(len, shown), default=0)
     for name, member in shown.items():
-        click.echo(f"{name:<{width}}  {_written(member)}")
+        echo(f"{name:<{width}}  {_written(member)}")
 
 
 def print_table(
@@ -56,15 +44,13 @@ def print_table(
     """
     if wants_json:
         for row in rows:
-            click.echo(as_json(row))
+            echo(as_json(row))
         return
-    is_terminal = sys.stdout.isatty()
-    width = shutil.get_terminal_size().columns if is_terminal else None
+    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     header, *lines = table_lines(list(rows), columns, least_first=least_first, width=width)
-    has_style = is_terminal and not os.environ.get("NO_COLOR")
-    click.echo(click.style(header, bold=True) if has_style else header)
+    echo_heading(header)
     for line in lines:
-        click.echo(line)
+        echo(line)
 
 
 def table_lines(
@@ -109,15 +95,16 @@ def _shortened(name: str, value: Any) -> str:
 
 
 def _written(value: Any) -> str:
+    """Return a value as it will be printed, so that its width is known."""
     match value:
         case None:
             return ""
         case str():
-            return harmless(value)
+            return escaped(value)
         case list() if all(isinstance(item, str) for item in value):
-            return harmless(", ".join(value))
+            return escaped(", ".join(value))
         case _:
-            return harmless(as_json(value))
+            return escaped(as_json(value))
 
 
 def _tagged(value: object) -> dict[str, str]:

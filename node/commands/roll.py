@@ -26,6 +26,7 @@ from quorate.node.commands.options import SECONDS_MAX, Number, client_options
 from quorate.node.commands.output import as_json
 from quorate.node.local.cluster import wait_until
 from quorate.node.shell import execute
+from quorate.node.terminal import echo
 
 PLACES = ("{id}", "{host}")
 NODES_MIN = 3  # With fewer nodes, no majority is left while one restarts.
@@ -148,7 +149,7 @@ class Rolling:
                 raise self._stopped(left, error) from None
             del left[0]
         if not self._wants_json and (await self._client.cluster())["upgrade_pending"]:
-            click.echo("`quorate cluster upgrade` enables the features of the new version")
+            echo("`quorate cluster upgrade` enables the features of the new version")
 
     async def _check_role(self) -> None:
         """Before any restart, check that the access token is allowed to transfer leadership."""
@@ -244,7 +245,7 @@ class Rolling:
 
     def _say(self, text: str, node: Node, event: str, command: str | None = None) -> None:
         told = {"node": node.id, "event": event, "command": command}
-        click.echo(as_json(told) if self._wants_json else text)
+        echo(as_json(told) if self._wants_json else text)
 
 
 def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:

@@ -23,6 +23,7 @@ from quorate.node.commands.options import Number, client_options, share
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable
 from quorate.node.commands.waiting import finished, wait_options
+from quorate.node.terminal import echo
 
 
 class NotTaken(Exception):
@@ -137,9 +138,9 @@ def submit(
     async def work(client: Client) -> int:
         task = await client.call("submit", submission.body())
         if task.get("duplicate") and not wants_json:
-            click.echo("No new task was submitted, because this one already exists.", err=True)
+            echo("No new task was submitted, because this one already exists.", err=True)
         if not waits:
-            click.echo(as_json(task) if wants_json else task["id"])
+            echo(as_json(task) if wants_json else task["id"])
             return 0
         task = await finished(client, task["id"], timeout=wait_timeout)
         return _show_end(task, wants_json=wants_json)
@@ -185,7 +186,7 @@ def _submit_all(found: Iterator[Batch], url: str, patience: float, *, wants_json
                 task_ids = await _submitted(client, batch)
                 taken += len(task_ids)
                 for task_id in task_ids:
-                    click.echo(as_json({"task_id": task_id}) if wants_json else task_id)
+                    echo(as_json({"task_id": task_id}) if wants_json else task_id)
         except (NotTaken, Unreadable) as error:
             raise click.ClickException(
                 f"{error} ({taken} tasks before it were submitted)"
@@ -227,11 +228,11 @@ def _mistakes(batch: Batch, error: InvalidRequest) -> Iterator[str]:
 def _show_end(task: Object, *, wants_json: bool) -> int:
     is_completed = task["status"] == "completed"
     if wants_json:
-        click.echo(as_json(task))
+        echo(as_json(task))
     elif is_completed:
-        click.echo(as_json(task["result"]))
+        echo(as_json(task["result"]))
     else:
-        click.echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
+        echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
     return 0 if is_completed else 1
 
 

@@ -21,6 +21,7 @@ from quorate.node.commands.calls import (
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
+from quorate.node.terminal import echo
 
 _ids = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 _all = click.option("--all", is_flag=True, help="Select all tasks that this command can change.")
@@ -115,10 +116,10 @@ def _run(
             count = await client.count_tasks(action.name, **filters)
             if dry_run:
                 told = f"{number_of_tasks(count)} would be {action.done}"
-                click.echo(as_json({"matching": count}) if wants_json else told)
+                echo(as_json({"matching": count}) if wants_json else told)
                 return 0
             if count == 0:
-                click.echo(f"no task can be {action.done}", err=True)
+                echo(f"no task can be {action.done}", err=True)
                 return 0
             confirm(f"{action.name.capitalize()} {number_of_tasks(count)}?")
         operation_id = await action.many(client, **filters)
@@ -136,9 +137,9 @@ async def each(
         try:
             task = await do(task_id)
         except RequestRefused as error:
-            click.echo(f"quorate: {error}", err=True)
+            echo(f"quorate: {error}", err=True)
             status = 1
             continue
         told = {"id": task_id, "status": "removed"} if task is None else task
-        click.echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
+        echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
     return status

@@ -11,8 +11,9 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import harmless, print_object, print_table
+from quorate.node.commands.output import print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
+from quorate.node.terminal import echo
 
 LIMIT_MAX = 1_000_000_000
 COLUMNS = ("id", "type", "queue", "priority", "status", "attempts", "created_at", "error")
@@ -62,9 +63,9 @@ def _print_task(task: Object, *, wants_json: bool) -> None:
     shown = {name: value for name, value in task.items() if wants_json or name != "exceptions"}
     print_object(shown, wants_json=wants_json)
     for raised in exceptions:
-        click.echo(f"\nattempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
+        echo(f"\nattempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
         print_object(raised["attributes"])
-        click.echo(harmless(raised["traceback"] or "").rstrip())
+        echo((raised["traceback"] or "").rstrip())
 
 
 @click.command("tasks")
@@ -110,7 +111,7 @@ def list_failures(*, filters: Any, limit: int, url: str, patience: float, wants_
         rows = await client.failures(limit=limit, **filters)
         print_table(rows, FAILURE_COLUMNS, least_first=FAILURE_LEAST_FIRST, wants_json=wants_json)
         if len(rows) == limit:
-            click.echo(f"quorate: {limit} groups shown; use --limit to show more", err=True)
+            echo(f"quorate: {limit} groups shown; use --limit to show more", err=True)
         return 0
 
     return with_client(url, patience, work)

@@ -10,6 +10,7 @@ import click
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.commands.options import (
+    DIRECTORY,
     LEASE_SECONDS_MIN,
     SECONDS_MAX,
     Number,
@@ -50,7 +51,7 @@ from quorate.node.local.up import UpSettings, run_up
 @option(
     "--data",
     variable="QUORATE_DATA",
-    type=click.Path(file_okay=False, path_type=Path),
+    type=DIRECTORY,
     help="Directory for the data; by default a temporary one, deleted at the end.",
 )
 @option(

@@ -13,6 +13,7 @@ import click
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.options import SECONDS_MAX, Number, option
+from quorate.node.terminal import echo
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -54,7 +55,7 @@ async def finished(client: Client, task_id: str, *, timeout: float | None) -> Ob
                 if left <= wait:
                     break
                 if reason != known:
-                    click.echo(f"quorate: {reason}; still waiting for task {task_id}", err=True)
+                    echo(f"quorate: {reason}; still waiting for task {task_id}", err=True)
                 wait = NEXT_SECONDS
     raise click.ClickException(f"task {task_id} has not ended after {timeout} seconds: {reason}")
 

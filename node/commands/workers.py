@@ -8,6 +8,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json, print_table
+from quorate.node.terminal import echo
 
 COLUMNS = ("id", "name", "status", "node", "queues", "slots", "current_tasks", "tasks_processed")
 # These columns are shown only if at least one worker has a value in them.
@@ -47,11 +48,11 @@ def drain(*, worker_id: str, url: str, patience: float, wants_json: bool) -> int
     async def work(client: Client) -> int:
         running = (await client.drain(worker_id))["current_tasks"]
         if wants_json:
-            click.echo(as_json({"id": worker_id, "current_tasks": running}))
+            echo(as_json({"id": worker_id, "current_tasks": running}))
             return 0
         count = len(running)
         tasks = "1 task" if count == 1 else f"{count} tasks"
-        click.echo(f"{worker_id} gets no new tasks; {tasks} still running")
+        echo(f"{worker_id} gets no new tasks; {tasks} still running")
         return 0
 
     return with_client(url, patience, work)

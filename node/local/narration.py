@@ -6,14 +6,14 @@ This module only prints. It uses colours only on a terminal, and only if NO_COLO
 from __future__ import annotations
 
 import contextlib
-import json
 import re
-import sys
 from collections.abc import Iterator
 from typing import Any, Protocol
 
 from rich.console import Console
 from rich.text import Text
+
+from quorate.node.terminal import echo, escaped, json_line
 
 # Matches a log line in the format of `node.logs`. A terminal shows only the message, coloured by
 # level.
@@ -72,8 +72,7 @@ class HumanNarrator:
     def say(self, event: str, text: str, **_fields: Any) -> None:
         """Print the text; failures in red."""
         style = "bold red" if event in {"died", "failed"} else "bold"
-        with _told_or_not():
-            self._console.print(Text(text, style=style))
+        self._print((text, style))
 
     def line(self, process: str, line: str) -> None:
         """Print the process's name and the line, without time, logger and traceback."""
@@ -81,8 +80,11 @@ class HumanNarrator:
         found = _LOG_LINE.match(line)
         message = _without_traceback(found["message"]) if found else line
         style = _STYLES.get(found["level"], "dim") if found else "dim"
+        self._print((f"  {process:<8} ", colour), (message, style))
+
+    def _print(self, *parts: tuple[str, str]) -> None:
         with _told_or_not():
-            self._console.print(Text.assemble((f"  {process:<8} ", colour), (message, style)))
+            self._console.print(Text.assemble(*((escaped(text), style) for text, style in parts)))
 
 
 class JsonNarrator:
@@ -99,5 +101,4 @@ class JsonNarrator:
     @staticmethod
     def _print(row: dict[str, Any]) -> None:
         with _told_or_not():
-            sys.stdout.write(json.dumps(row, ensure_ascii=False) + "\n")
-            sys.stdout.flush()
+            echo(json_line(row))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+from quorate.node.terminal import echo
 
 
 class Updates:
@@ -12,7 +12,6 @@ class Updates:
         self._are_displayed = are_displayed
 
     def say(self, text: str) -> None:
-        """Print one line with a single write, because several threads may print at once."""
+        """Print one line. Several threads may print at once."""
         if self._are_displayed:
-            sys.stdout.write(f"{text}\n")
-            sys.stdout.flush()
+            echo(text)

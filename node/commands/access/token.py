@@ -8,6 +8,7 @@ import click
 
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+from quorate.node.terminal import echo
 
 
 @click.group()
@@ -44,8 +45,8 @@ def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
     """
     secret = new_token()
     lines = described(token_of(name, digest_of(secret), roles, queues))
-    click.echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
+    echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
     if sys.stdout.isatty():
-        click.echo("Add these lines to the --tokens-file on every node:\n", err=True)
-    click.echo(f"{lines}\n")
+        echo("Add these lines to the --tokens-file on every node:\n", err=True)
+    echo(f"{lines}\n")
     return 0

@@ -1,0 +1,63 @@
+"""Everything that Quorate prints goes through this module, which escapes control characters.
+
+No other module may write to standard output or standard error (`tests/test_architecture.py`). So
+no text from a task, a file or a server can control the terminal, whichever command prints it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+from collections.abc import Callable
+from typing import Any, TextIO
+
+# The control characters except line feeds and tabs; the characters that reorder or break lines of
+# text; and lone surrogates, which some streams write as raw bytes.
+_CONTROLLING = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+
+
+def escaped(text: str) -> str:
+    """Return *text* with its control characters escaped, as in `\\x1b` and `\\u009b`.
+
+    JSON stays valid and keeps its value, because the characters that JSON allows in a string are
+    escaped in its notation. Escaping twice changes nothing.
+    """
+    return _CONTROLLING.sub(_escape, text)
+
+
+def json_line(value: object, *, default: Callable[[Any], object] | None = None) -> str:
+    """Return *value* as one line of JSON that the encoding of standard output can represent."""
+    is_unicode = "utf" in (sys.stdout.encoding or "utf-8").lower()
+    return json.dumps(value, ensure_ascii=not is_unicode, default=default)
+
+
+def echo(text: object = "", *, err: bool = False) -> None:
+    """Print *text* as a line on standard output or, with *err*, on standard error."""
+    _write(sys.stderr if err else sys.stdout, f"{escaped(str(text))}\n")
+
+
+def echo_heading(text: str) -> None:
+    """Print a line, in bold if standard output is a terminal and `NO_COLOR` is not set."""
+    if sys.stdout.isatty() and not os.environ.get("NO_COLOR"):
+        _write(sys.stdout, f"\x1b[1m{escaped(text)}\x1b[0m\n")
+    else:
+        echo(text)
+
+
+def echo_progress(text: str, *, is_last: bool) -> None:
+    """Replace the line of progress on standard error, if that is a terminal."""
+    if sys.stderr is not None and sys.stderr.isatty():
+        _write(sys.stderr, f"\r{escaped(text)}" + ("\n" if is_last else ""))
+
+
+def _write(stream: TextIO | None, text: str) -> None:
+    if stream is not None:  # The process may have been started with the stream closed.
+        stream.write(text)  # One write, because several threads may print at once.
+        stream.flush()
+
+
+def _escape(found: re.Match[str]) -> str:
+    character = found[0]
+    return repr(character)[1:-1] if character < " " else f"\\u{ord(character):04x}"
