@@ -53,7 +53,17 @@ def account(evidence: Evidence) -> Account:
             acknowledged.setdefault(row.task_id or "", row)
     attempted = {row.task_id for row in asked if row.type is not Type.FAIL}
     final = evidence.final or {}
-    known = {task_id: final[task_id] for task_id in acknowledged if task_id in final}
+    # A task that had ended may be gone: its retention is over, or somebody has deleted it.
+    removed = {
+        event.task_id: event.status
+        for event in evidence.events
+        if event.kind == "removed" and event.status in FINAL
+    }
+    known = {
+        task_id: final[task_id] or removed.get(task_id)
+        for task_id in acknowledged
+        if task_id in final
+    }
     return Account(
         acknowledged=acknowledged,
         lost=[task_id for task_id, status in known.items() if status is None],

@@ -28,7 +28,7 @@ def fence(evidence: Evidence) -> Verdict:
     """Lease tokens only increase, and a task can end only under its newest lease."""
     newest = 0
     token_of: dict[str, Event] = {}
-    completed: dict[str, Event] = {}
+    completed: dict[str, list[Event]] = defaultdict(list)  # Several if the id was used again.
     ended: dict[tuple[str, int], list[Event]] = defaultdict(list)
     leases = 0
     for event in evidence.events:
@@ -44,7 +44,7 @@ def fence(evidence: Evidence) -> Verdict:
             newest = token
             token_of[task_id] = event
         elif event.kind == "completed":
-            completed[task_id] = event
+            completed[task_id].append(event)
             leased = token_of.get(task_id)
             if leased is not None and leased.lease_token != token:
                 why = f"task {task_id} was completed under lease {token}, not {leased.lease_token}"
@@ -56,7 +56,7 @@ def fence(evidence: Evidence) -> Verdict:
         # The events that ended a lease of this task at the reply's log index.
         by_it = ended.get((task_id, row.index), [])
         if row.f == "complete" and task_id in completed:
-            by_it = [completed[task_id]]
+            by_it = completed[task_id]
         if by_it and all(event.lease_token != token for event in by_it):
             why = (
                 f"{row.f} under lease {token} was accepted, but the task ended under another lease"
@@ -88,7 +88,8 @@ WORKER_LOST = "worker lost"  # The `error` of a `released` event if the task's w
 _TIMEOUT = "timeout"  # The `error` of an attempt that timed out.
 _TURN_SLACK_MS = 1_000
 
-_SubQueue = tuple[Any, ...]  # Tasks with the same queue, type and requirements share a sub-queue.
+# Tasks with the same queue, type, requirements, tenant and limits share a sub-queue.
+_SubQueue = tuple[Any, ...]
 
 
 class _Waiting(NamedTuple):
@@ -114,6 +115,7 @@ class _Queues:
     def __init__(self, asked: Mapping[str, tuple[_SubQueue, int]]) -> None:
         self._asked = asked
         self._heaps: dict[_SubQueue, list[_Waiting]] = defaultdict(list)
+        self._sub_queues: dict[str, _SubQueue] = {}  # Where each task waits, or last waited.
         self._earliest: dict[str, _Waiting] = {}
         self._latest: dict[str, _Waiting] = {}
         self._waiting: set[str] = set()  # Without the suspects.
@@ -132,7 +134,7 @@ class _Queues:
             self._suspects.add(task_id)
         elif _clears_suspect(event):
             self._suspects.discard(task_id)
-        if event.status != "pending":
+        if event.status != "pending" or event.kind == "removed":
             self._waiting.discard(task_id)
         elif task_id not in self._waiting:
             self._enqueue(task_id, event)
@@ -141,14 +143,16 @@ class _Queues:
         """If another task is certainly ahead of this one, return its position and this task's."""
         if task_id not in self._waiting:
             return None
-        heap = self._heaps[self._asked[task_id][0]]
+        heap = self._heaps[self._sub_queues[task_id]]
         while not self._is_current(heap[0]):
             heapq.heappop(heap)
         mine = self._earliest[task_id]
         return (heap[0], mine) if _is_before(heap[0], mine) else None
 
     def _enqueue(self, task_id: str, event: Event) -> None:
-        sub_queue, priority = self._asked[task_id]
+        needs, priority = self._asked[task_id]
+        # Only the event names the queue for certain: the options of the task's type may choose it.
+        sub_queue = self._sub_queues[task_id] = (event.queue, *needs)
         turn_ms = event.time_ms - priority * AGEING_MS
         back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
         if event.kind != "released" or task_id not in self._latest:
@@ -169,7 +173,8 @@ def order(evidence: Evidence) -> Verdict:
     Tasks of equal priority are leased first in, first out. A task may be leased before a task of
     higher priority only if it has waited longer, by five minutes for each priority level between
     them. A task whose worker was lost must wait for a worker that runs nothing else, so it is not
-    checked until a worker reports on it or it is cancelled.
+    checked until a worker reports on it or it is cancelled. A task with an ordering key is not
+    checked, because no event says when it gets the key.
     """
     asked = _asked(evidence)
     queues = _Queues(asked)
@@ -189,17 +194,18 @@ def order(evidence: Evidence) -> Verdict:
 
 
 def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
-    """Return the sub-queue and the priority of each task that a client submitted."""
+    """Return what each submitted task needs to run, and its priority."""
     asked = {}
     for row in evidence.rows:
-        if row.f == "submit" and row.type is not Type.FAIL:
+        if row.f == "submit" and row.type is not Type.FAIL and "key" not in row.args:
             args = row.args
-            sub_queue = (
-                args.get("queue", "default"),
+            needs = (
                 args.get("type"),
                 tuple(args.get("requires", ())),
+                args.get("tenant"),
+                tuple(sorted(args.get("limits", {}).items())),
             )
-            asked[args["id"]] = (sub_queue, args.get("priority", PRIORITY_NORMAL))
+            asked[args["id"]] = (needs, args.get("priority", PRIORITY_NORMAL))
     return asked
 
 

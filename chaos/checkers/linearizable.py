@@ -39,24 +39,37 @@ ABSENT = Standing("absent")
 ALIVE = Standing("live")
 GONE = Standing("gone")
 _ENDS = {status: Standing(status) for status in ("failed", "cancelled", "expired")}
-_AFTER_LIVE = (ALIVE, *_ENDS.values(), GONE)
+_AFTER_LIVE: tuple[Standing, ...] = (ALIVE, *_ENDS.values(), GONE)
 # The state of a task that was completed by a worker whose requests were not recorded. The task's
 # result can then be any value.
 _DONE_UNSEEN = Standing("completed", None)
 
 
+class Unrecorded(NamedTuple):
+    """What may have happened to a task without a recorded request."""
+
+    completion: bool  # No worker that ran the task recorded its requests.
+    submission: bool  # A schedule submitted the task.
+    removal: bool  # An event says that the task was removed, so its id can be used again.
+
+
 def linearizable(evidence: Evidence) -> Verdict:
     """The requests to a task appear to run one at a time, in an order consistent with real time."""
     by_task = _by_task(evidence.rows)
+    scheduled = {event.task_id for event in evidence.events if event.schedule is not None}
+    removed = {event.task_id for event in evidence.events if event.kind == "removed"}
     given_up: list[str] = []
     checked = 0
     for task_id, rows in by_task.items():
         checked += len(rows)
-        answer = _explain(rows)
+        unrecorded = Unrecorded(
+            completion=False, submission=task_id in scheduled, removal=task_id in removed
+        )
+        answer = _explain(rows, unrecorded)
         if answer is None:
             given_up.append(task_id)
         elif not answer:
-            witness = _smallest(rows)
+            witness = _smallest(rows, unrecorded)
             return broken(
                 checked,
                 f"no order of the requests explains the replies about task {task_id}",
@@ -85,9 +98,9 @@ def _by_task(rows: Iterable[Row]) -> Mapping[str, Sequence[Row]]:
     return by_task
 
 
-def _explain(rows: Sequence[Row]) -> bool | None:
+def _explain(rows: Sequence[Row], unrecorded: Unrecorded) -> bool | None:
     """Return whether *rows* are linearizable, or None if there are too many orderings to try."""
-    are_workers_unseen = all(row.f != "complete" for row in rows)
+    unrecorded = unrecorded._replace(completion=all(row.f != "complete" for row in rows))
     certain = 0
     for number, row in enumerate(rows):
         if row.type is Type.OK:
@@ -113,12 +126,12 @@ def _explain(rows: Sequence[Row]) -> bool | None:
                 continue
             # The first state in `after` assumes that the task did not change between requests. That
             # is the most likely case, so push it onto the stack last, to be tried first.
-            after = _steps(row, standing, are_workers_unseen=are_workers_unseen)
+            after = _steps(row, standing, unrecorded)
             stack.extend((done | 1 << number, each) for each in reversed(after))
     return False
 
 
-def _steps(row: Row, standing: Standing, *, are_workers_unseen: bool) -> list[Standing]:
+def _steps(row: Row, standing: Standing, unrecorded: Unrecorded) -> list[Standing]:
     """Return the task's possible states after the request *row*.
 
     This includes cases in which the task changed by itself just before the request.
@@ -126,21 +139,22 @@ def _steps(row: Row, standing: Standing, *, are_workers_unseen: bool) -> list[St
     step = _STEPS[row.f]
     value = row.value if row.type is Type.OK else None
     found = []
-    for before in _moved(standing, are_workers_unseen=are_workers_unseen):
+    for before in _moved(standing, unrecorded):
         found += step(row.args, value, before)
     return list(dict.fromkeys(found))
 
 
-def _moved(standing: Standing, *, are_workers_unseen: bool) -> tuple[Standing, ...]:
+def _moved(standing: Standing, unrecorded: Unrecorded) -> tuple[Standing, ...]:
     """Return the states that a task can reach without a client's request.
 
     For example, an attempt may fail, a deadline may pass, or the task may be removed.
     """
-    if standing is ALIVE:
-        return (*_AFTER_LIVE, _DONE_UNSEEN) if are_workers_unseen else _AFTER_LIVE
-    if standing in (ABSENT, GONE):
-        return (standing,)
-    return (standing, GONE)
+    if standing is ABSENT:
+        return (ABSENT, *_moved(ALIVE, unrecorded)) if unrecorded.submission else (ABSENT,)
+    reached = _AFTER_LIVE if standing is ALIVE else (standing, GONE)
+    if standing is ALIVE and unrecorded.completion:
+        reached += (_DONE_UNSEEN,)
+    return (*reached, ABSENT) if unrecorded.removal else reached
 
 
 # Each function below models one operation. It takes a request's arguments, its reply (None if
@@ -207,13 +221,13 @@ _STEPS = {
 }
 
 
-def _smallest(rows: Sequence[Row]) -> Sequence[Row]:
+def _smallest(rows: Sequence[Row], unrecorded: Unrecorded) -> Sequence[Row]:
     """Return a counterexample: drop each row if the remaining rows are still not linearizable."""
     kept = list(rows)
     for row in rows:
         fewer = [each for each in kept if each is not row]
         # Always keep the submission. Without it, every reply that mentions the task would be a
         # violation, which would hide the real one.
-        if row.f != "submit" and _explain(fewer) is False:
+        if row.f != "submit" and _explain(fewer, unrecorded) is False:
             kept = fewer
     return kept

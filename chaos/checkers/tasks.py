@@ -10,8 +10,10 @@ from itertools import pairwise
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
-from quorate.chaos.lab.history import Row, Type
+from quorate.chaos.lab.history import FOREVER, Row, Type
+from quorate.cluster import codec
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
 
 _WAITING = frozenset({"pending", "scheduled", "blocked"})
 _HELD = "processing"
@@ -66,20 +68,26 @@ def complete_once(evidence: Evidence) -> Verdict:
     """No task is completed twice, according to both the events and the replies to clients."""
     completed: dict[str, Event] = {}
     twice: dict[str, tuple[Event | Row, ...]] = {}
+    reused: Counter[str] = Counter()  # How often a completed task was removed, which frees its id.
     for event in evidence.events:
-        if event.kind != "completed" or event.task_id is None:
+        task_id = event.task_id
+        if task_id is None:
             continue
-        if event.task_id in completed:
-            twice.setdefault(event.task_id, (completed[event.task_id], event))
-        else:
-            completed[event.task_id] = event
-    told: dict[str, Row] = {}
+        if event.kind == "removed" and task_id in completed:
+            del completed[task_id]
+            reused[task_id] += 1
+        elif event.kind == "completed":
+            if task_id in completed:
+                twice.setdefault(task_id, (completed[task_id], event))
+            completed.setdefault(task_id, event)
+    told: dict[str, dict[int, Row]] = defaultdict(dict)  # By task and lease token.
     for row in evidence.rows:
         if row.f != "complete" or row.type is not Type.OK or row.value.get("duplicate"):
             continue
-        first_row = told.setdefault(row.args["id"], row)
-        if first_row.args["lease_token"] != row.args["lease_token"]:
-            twice.setdefault(row.args["id"], (first_row, row))
+        task_id = row.args["id"]
+        told[task_id].setdefault(row.args["lease_token"], row)
+        if len(told[task_id]) > 1 + reused[task_id]:
+            twice.setdefault(task_id, tuple(told[task_id].values()))
     checked = max(len(completed), len(told))
     if twice:
         tasks = "1 task was" if len(twice) == 1 else f"{len(twice)} tasks were"
@@ -88,7 +96,7 @@ def complete_once(evidence: Evidence) -> Verdict:
 
 
 def idempotent(evidence: Evidence) -> Verdict:
-    """Requests with the same idempotency key all get the same task."""
+    """Requests with the same idempotency key all get the same task, for a day."""
     first: dict[str, Row] = {}
     doubled: dict[str, tuple[Row, Row]] = {}
     repeats = 0
@@ -101,10 +109,30 @@ def idempotent(evidence: Evidence) -> Verdict:
         if earlier.value.get("id") != row.value.get("id"):
             doubled.setdefault(key, (earlier, row))
     if doubled:
+        forgets_from = _index_after_a_day(evidence)
+        doubled = {
+            key: rows
+            for key, rows in doubled.items()
+            if max(row.index for row in rows) < forgets_from
+        }
+    if doubled:
         keys = "1 key was" if len(doubled) == 1 else f"{len(doubled)} keys were"
         why = f"{keys} used for more than one task"
         return broken(len(first), why, *next(iter(doubled.values())))
     return _held_of(repeats, "requests that repeated an idempotency key")
+
+
+def _index_after_a_day(evidence: Evidence) -> float:
+    """The first log index at which a key may be forgotten, because a clock has jumped ahead."""
+    commands = {entry.index: entry.command for log in evidence.logs.values() for entry in log}
+    earliest_ms = FOREVER
+    for index, command in sorted(commands.items()):
+        if command is not None:
+            wall_ms = codec.unpack_entry(command).wall_time_ms
+            earliest_ms = min(earliest_ms, wall_ms)
+            if wall_ms - earliest_ms >= REMEMBERED_MS:
+                return index
+    return FOREVER
 
 
 def transitions(evidence: Evidence) -> Verdict:
@@ -113,7 +141,10 @@ def transitions(evidence: Evidence) -> Verdict:
     last: dict[str, Event] = {}
     for checked, event in enumerate(evidence.events):
         task_id, status = event.task_id, event.status
-        if task_id is None or status is None or event.kind in ("removed", "progress"):
+        if task_id is None or status is None or event.kind == "progress":
+            continue
+        if event.kind == "removed":
+            status_of.pop(task_id, None)  # The id may be used again.
             continue
         before = status_of.get(task_id)
         if status not in LEGAL[before] and status != before:

@@ -3,7 +3,8 @@
 A run injects faults, heals them, and then checks that the cluster serves requests and that all
 nodes reach the same state.
 
-Invariants are checked all the time; the first violation ends the run.
+Invariants are checked all the time; the first violation ends the run. A run without a violation is
+then given to the checkers of real runs, so that a false alarm of theirs shows with a seed.
 """
 
 from __future__ import annotations
@@ -18,17 +19,20 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
+from quorate.chaos.checkers import Evidence, check
+from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.worker import Worker
+from quorate.chaos.simulation.evidence import evidence_of
 from quorate.chaos.simulation.history import History, Kind, Outcome
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.chaos.simulation.invariants.history import judge_history, summary
+from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.plan import Plan
@@ -103,6 +107,7 @@ class Simulation:
         self.clients = [*self._clients()]
         callers = [*self.clients, self.cluster.operator]
         self.cluster.clients = [caller.name for caller in callers]
+        self._probed: list[str] = []  # The nodes that served again after the faults were healed.
 
     def run(self) -> Report:
         """Run all phases and return the report."""
@@ -116,6 +121,8 @@ class Simulation:
         if not self.judge.violations:
             for rule, what in self._findings():
                 self.judge.broken(rule, what)
+        if not self.judge.violations:
+            self._ask_checkers()
         return self._report()
 
     def run_quietly(self) -> Report:
@@ -130,6 +137,16 @@ class Simulation:
             logging.disable(level)
             if was_collecting:
                 gc.enable()
+
+    def evidence(self) -> Evidence:
+        """Return the record of the finished run, for the checkers of real runs."""
+        events = events_of(self.judge.ledger)
+        return evidence_of(self.cluster, self.history.attempts, events, self._probed)
+
+    def _ask_checkers(self) -> None:
+        for name, verdict in check(self.evidence()).items():
+            if verdict.status is Status.BROKEN:
+                self.judge.broken(f"the checker '{name}'", verdict.why)
 
     def _findings(self) -> list[tuple[str, str]]:
         changes, orders = self.judge.members.changes(), self.cluster.operator.orders
@@ -163,6 +180,7 @@ class Simulation:
         while self.world.now < deadline and not self.world.is_halted:
             self._run_until(self.world.now + 0.2)
             if all(probe.is_satisfied for probe in probes if self._can_start(probe.nodes[0])):
+                self._probed = [probe.nodes[0].name for probe in probes if probe.is_satisfied]
                 return
         if self.world.is_halted:
             return

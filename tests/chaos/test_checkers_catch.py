@@ -3,20 +3,23 @@
 The simulation's own `Judge` can inspect the internal state of nodes. The checkers get only what
 real processes would provide: requests, events, logs and each node's view of the cluster. They must
 report no violation for the same run without the bug. No client purges queues in these runs, because
-the removed tasks would count as lost.
+the checkers cannot tell whether a purged task was lost before.
 """
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import replace
 
 import pytest
 
 from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.checkers.verdicts import Status
-from quorate.chaos.simulation.bugs.catalogue import bugs
-from quorate.chaos.simulation.evidence import gather
+from quorate.chaos.simulation.bugs.catalogue import bugs, plant
+from quorate.chaos.simulation.bugs.patching import replace as patch
+from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.chaos.simulation.plan import draw
+from quorate.chaos.simulation.runner import Simulation
 
 pytestmark = pytest.mark.slow
 
@@ -121,6 +124,15 @@ UNSEEN = {
     "votes-of-another-term": _NOT_YET,
     "wiped-disk-votes": _NOT_YET,
 }
+
+
+def gather(plan, *, bug=None):
+    """Run *plan* to its end, whatever the `Judge` finds, and return the record."""
+    with plant(bug), ExitStack() as stack:
+        patch(stack, Judge, "broken", lambda _original: lambda *_args: None)
+        simulation = Simulation(plan)
+        simulation.run_quietly()
+        return simulation.evidence()
 
 
 @pytest.mark.parametrize(("bug", "name"), CAUGHT)

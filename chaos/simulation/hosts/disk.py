@@ -46,6 +46,7 @@ class Disk:
         self.fails_next_sync = False
         self.is_abandoned = False  # The process that used the disk died, so its writes now fail.
         self.sync_seconds = sync_seconds
+        self.replacements = 0  # How often it was wiped, or replaced by a copy.
         self.damage: list[str] = []  # Injected damage that may make the product refuse to start.
         self._dice = dice
         # How many more disk calls succeed before the process dies.
@@ -91,6 +92,7 @@ class Disk:
         """Delete everything, as if the disk had been replaced by a new one."""
         self.damage.append("wiped")
         self.files.clear()
+        self.replacements += 1
 
     def copy(self) -> Files:
         """Return a copy of all files, synced or not, like a snapshot of the volume."""
@@ -99,6 +101,7 @@ class Disk:
     def put_back(self, files: Files) -> None:
         """Replace the content of the disk with *files*."""
         self.files = {name: File(content) for name, content in files.items()}
+        self.replacements += 1
 
     def flip_bit(self) -> str | None:
         """Flip one random bit and describe its location. Return None if the disk is empty."""

@@ -114,6 +114,17 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     return Replayed(positions, replies, events, answers, machine, accepted, answered, broken)
 
 
+def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
+    """Return the events of the merged log, without checking anything."""
+    machine = StateMachine()
+    return [
+        event
+        for index, applied in sorted(ledger.items())
+        if applied.command is not None
+        for event in _apply(machine, index, applied).events
+    ]
+
+
 class Done(NamedTuple):
     """The replies and events of one entry."""
 

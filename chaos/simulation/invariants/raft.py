@@ -15,11 +15,13 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorate.chaos.checkers.evidence import Entry
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
+from quorate.chaos.simulation.observer import Observer
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
@@ -137,6 +139,7 @@ class Judge:
         self.happened: Counter[str] = Counter()
         self.calm = Calm(world, network)
         self.clocks = HostClocks(world)
+        self.observer = Observer(world)
         # For each node, the injected disk fault that allows the node to fail.
         self.excuses: dict[str, str] = {}
         self.nodes: list[SimulatedNode] = []
@@ -161,11 +164,13 @@ class Judge:
     def started(self, node: SimulatedNode) -> None:
         self._applied.pop(node.name, None)
         self.calm.disturb(node.name)
+        self.observer.started(node)
         self.tell(f"{node.name} is up")
 
     def applied(
         self, node: SimulatedNode, index: int, term: int, command: bytes | None, state_hash: bytes
     ) -> None:
+        self.observer.applied(node, Entry(index, term, command))
         last = self._applied.get(node.name, 0)
         if index <= last:
             self.broken(
@@ -227,6 +232,7 @@ class Judge:
 
     def ended(self, node: SimulatedNode, why: str) -> None:
         self.tell(f"{node.name} is down: {why}")
+        self.observer.ended(node)
         self._leads.pop(node.name, None)
         self._serves.pop(node.name, None)
         self._transferring.discard(node.name)
@@ -322,6 +328,7 @@ class Judge:
                 if parted is not None:
                     self.broken("log matching", f"{node.name}, {other.name}: entry {parted}")
             self._check_majority(node, engine)
+            self.observer.look(node)
             assert node.replica is not None
             for sentence in invariants.check(node.replica.machine):
                 self.broken("the state machine's invariants", f"{node.name}: {sentence}")

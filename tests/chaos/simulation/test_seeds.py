@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
+from quorate.chaos.checkers import check
+from quorate.chaos.checkers.tasks import LEGAL
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.plan import Plan, draw
-from quorate.chaos.simulation.runner import Verdict, simulate
+from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 
 SEEDS = [
     *range(1_000, 1_004),
@@ -62,6 +65,23 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     assert runs[0].stdout == runs[1].stdout
     assert len(set(runs[0].stdout.split())) == 4
     assert not runs[0].stderr + runs[1].stderr
+
+
+def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
+    simulation = Simulation(replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0))
+    simulation.run_quietly()
+
+    verdicts = check(simulation.evidence())
+
+    assert [name for name, verdict in verdicts.items() if not verdict.checked] == []
+
+
+def test_an_alarm_of_a_checker_of_real_runs_breaks_the_run(monkeypatch) -> None:
+    monkeypatch.setitem(LEGAL, None, frozenset())
+
+    report = simulate(replace(draw(0, nodes=1), faults=(), seconds=1.0))
+
+    assert [violation.rule for violation in report.violations] == ["the checker 'transitions'"]
 
 
 def test_a_plan_is_the_same_after_it_was_written_to_a_file() -> None:

@@ -1,0 +1,58 @@
+"""Records what simulated nodes would show from outside: their views, their logs, their restarts.
+
+It checks nothing, and must not change the run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from quorate.chaos.checkers.evidence import ENDED, Entry, Fault, Sight
+from quorate.chaos.simulation.hosts.clock import World
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.node import SimulatedNode
+
+
+class Observer:
+    """The simulation's counterpart of `lab.observer`, which polls real nodes."""
+
+    def __init__(self, world: World) -> None:
+        self.sights: list[Sight] = []
+        self.logs: dict[str, dict[int, Entry]] = defaultdict(dict)  # The applied entries.
+        self.restarts: list[Fault] = []
+        self.begun_anew: list[tuple[str, float]] = []  # See `Evidence`.
+        self._world = world
+        self._ended: dict[str, float] = {}
+        self._disks: dict[str, int] = {}  # How often each node's disk had been replaced.
+
+    def look(self, node: SimulatedNode, applied_index: int | None = None) -> None:
+        """Record what *node* would answer to `GET /cluster` now."""
+        if node.replica is None:
+            return
+        engine, machine = node.replica.engine, node.replica.machine
+        role = "leader" if engine.is_leader else "follower"
+        indexes = engine.commit_index, applied_index or engine.applied_index
+        state_hash = machine.state_hash.hex()
+        self.sights.append(
+            Sight(self._world.now, node.name, role, engine.term, *indexes, state_hash)
+        )
+
+    def applied(self, node: SimulatedNode, entry: Entry) -> None:
+        """*node* applied *entry*."""
+        self.logs[node.name][entry.index] = entry
+        self.look(node, entry.index)
+
+    def ended(self, node: SimulatedNode) -> None:
+        """The process of *node* has ended."""
+        self._ended.setdefault(node.name, self._world.now)
+
+    def started(self, node: SimulatedNode) -> None:
+        """The replica of *node* has started."""
+        name, now = node.name, self._world.now
+        if name in self._ended:
+            self.restarts.append(Fault("restart", name, self._ended.pop(name), now, {ENDED: 1}))
+        if self._disks.get(name, 0) != node.host.disk.replacements:
+            self._disks[name] = node.host.disk.replacements
+            self.begun_anew.append((name, now))
