@@ -16,8 +16,8 @@ from pathlib import Path
 from aiohttp import web
 
 from quorate.cluster.replica import Replica
-from quorate.gateway.access.callers import acting_for
 from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.api import docs_page
 from quorate.gateway.api.cluster_routes import STREAMS
@@ -150,10 +150,10 @@ def _bound(handler: Handler, roles: Roles) -> Answerer:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
             return _while_closed(request, service)
-        caller = service.gate.admit(request, roles)
-        if caller is None:
+        permit = service.gate.admit(request, roles)
+        if permit is None:
             return await exchange(request, handler, service)
-        with acting_for(caller):
+        with acting_with(permit):
             return await exchange(request, handler, service)
 
     return answer
@@ -165,7 +165,7 @@ def _streamed(handler: Streamer, roles: Roles) -> Answerer:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
             return _while_closed(request, service)
-        with acting_for(service.gate.admit(request, roles)):
+        with acting_with(service.gate.admit(request, roles)):
             return await handler(request, service)
 
     return answer

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.permits import current_permit, unchanged
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
@@ -80,48 +82,37 @@ class ServedConnection:
         self._service = service
         self._request = request
         self._socket = socket
-        self._caller = current_caller()
         self._outbox = Outbox()
         self._calls = CallsInFlight(service, self._outbox)
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
-        with arriving(self._request) as counted:
-            await self._serve(counted)
+        with arriving(self._request) as counted, _token_changed() as changed:
+            await self._serve(counted, changed)
 
-    async def _serve(self, counted: Arriving) -> None:
+    async def _serve(self, counted: Arriving, changed: asyncio.Future[Problem]) -> None:
         reading = asyncio.create_task(self._read(counted))
         writing = asyncio.create_task(self._outbox.run(self._send))
         refused = counted.refused
-        revoked = self._until_revoked()
-        ends: tuple[asyncio.Future[Any], ...] = (reading, writing, refused, *revoked)
+        ends: tuple[asyncio.Future[Any], ...] = (reading, writing, refused, changed)
         try:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-            if refused.done():
+            if refused.done() and not changed.done():
                 await self._refuse(refused.result())
-            elif any(ending.done() for ending in revoked):
-                code = WSCloseCode.POLICY_VIOLATION
-                await self._socket.close(code=code, message=REVOKED.encode(), drain=False)
         finally:
             self._ended.set()
             self._service.sessions.end(self._outbox)
-            tasks = (reading, writing, *revoked, *self._calls.tasks)
+            tasks = (reading, writing, *self._calls.tasks)
             for task in tasks:
                 task.cancel()
             for ended in await asyncio.gather(*tasks, return_exceptions=True):
                 if isinstance(ended, Exception) and not isinstance(ended, _PEERS_DOING):
                     _log.error("a connection failed", exc_info=ended)
-
-    def _until_revoked(self) -> tuple[asyncio.Task[None], ...]:
-        """Start an asyncio task that ends when the peer's token is revoked or changed.
-
-        Returns a tuple with that task, or an empty tuple if the node needs no tokens.
-        """
-        if self._caller is None:
-            return ()
-        changed = self._service.gate.until_changed(self._request, self._caller)
-        return (asyncio.create_task(changed),)
+        if changed.done():
+            # The peer can delay the closing handshake, so its calls and offers have ended first.
+            code = WSCloseCode.POLICY_VIOLATION
+            await self._socket.close(code=code, message=REVOKED.encode(), drain=False)
 
     async def leave(self) -> None:
         """Tell the peer that the node is stopping, answer the calls in flight, then close."""
@@ -185,3 +176,15 @@ class ServedConnection:
     def _abort(self) -> None:
         if self._request.transport is not None:
             self._request.transport.abort()
+
+
+@contextmanager
+def _token_changed() -> Iterator[asyncio.Future[Problem]]:
+    """Yield a future that completes when the peer's token is revoked or changed."""
+    changed: asyncio.Future[Problem] = asyncio.get_running_loop().create_future()
+    permit = current_permit()
+    if permit is None:
+        yield changed
+        return
+    with permit.watched(unchanged(permit.caller), changed.set_result):
+        yield changed

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from itertools import groupby
 
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
-from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Role
 from quorate.gateway.api import submit_groups
 from quorate.gateway.api.routes import ROUTES

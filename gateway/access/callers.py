@@ -6,9 +6,6 @@ If the node has no tokens file, the caller is None and all requests are allowed.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -89,38 +86,3 @@ def caller_of(token: Token) -> Caller:
 def _pattern(queues: tuple[str, ...]) -> re.Pattern[str]:
     parts = (".*".join(map(re.escape, queue.split("*"))) for queue in queues)
     return re.compile("|".join(parts))
-
-
-_current: ContextVar[Caller | None] = ContextVar("caller", default=None)
-
-
-def current_caller() -> Caller | None:
-    """The caller of the request that is being answered; None if the node needs no tokens."""
-    return _current.get()
-
-
-def is_for_all_queues() -> bool:
-    """Whether the caller may do something that concerns all queues."""
-    caller = _current.get()
-    return caller is None or not caller.is_limited
-
-
-def check_all_queues() -> None:
-    """Refuse a caller whose token is valid for some queues only.
-
-    Raises:
-        Problem: 403.
-    """
-    caller = _current.get()
-    if caller is not None:
-        caller.check_all_queues()
-
-
-@contextmanager
-def acting_for(caller: Caller | None) -> Iterator[None]:
-    """Treat all requests in this context as requests of *caller*."""
-    token = _current.set(caller)
-    try:
-        yield
-    finally:
-        _current.reset(token)

@@ -5,7 +5,6 @@ The node that answers a request checks the token. A proxy forwards the token wit
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from quorate.gateway.access import tokens
 from quorate.gateway.access.callers import Caller, caller_of
 from quorate.gateway.access.peers import SCHEME as PEER_SCHEME
 from quorate.gateway.access.peers import Peers
+from quorate.gateway.access.permits import Permit, TokenChanges
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.access.tokens import KnownTokens
 from quorate.gateway.access.watched_files import WatchedFiles
@@ -42,9 +42,9 @@ class Gate:
         self.peers = peers or Peers()
         self._is_exposed = is_exposed
         self._file = None if path is None else WatchedFiles(OPTION, (path,), lambda: _read(path))
-        self._changed = asyncio.Event()
+        self._changes = TokenChanges()
         if self._file is not None:
-            self._file.on_change(self._tell)
+            self._file.on_change(self._changes.tell)
 
     @property
     def is_open(self) -> bool:
@@ -71,27 +71,17 @@ class Gate:
         if self._file is not None:
             self._file.refresh()
 
-    def admit(self, request: web.Request, roles: Roles) -> Caller | None:
-        """The caller of *request*, who must have one of *roles*; None if no token is needed.
+    def admit(self, request: web.Request, roles: Roles) -> Permit | None:
+        """The permit of *request*, which must have one of *roles*; None if no token is needed.
 
         Raises:
             Problem: 401 without a valid token, 403 without the role.
         """
         if self._file is None or not roles:
             return None
-        caller = self.identify(request)
-        if caller is not None:
-            caller.check_roles(roles)
-        return caller
+        return Permit(lambda: self._caller(request, roles), self._changes)
 
-    def identify(self, request: web.Request) -> Caller | None:
-        """The caller of *request*, without a check of roles; None if no token is needed.
-
-        Raises:
-            Problem: 401 without a valid token.
-        """
-        if self._file is None:
-            return None
+    def _caller(self, request: web.Request, roles: Roles) -> Caller:
         scheme, _, written = request.headers.get("Authorization", "").strip().partition(" ")
         caller = None
         if scheme.lower() == _BEARER:
@@ -100,29 +90,13 @@ class Gate:
             caller = self.peers.caller(request.method, request.raw_path, written)
         if caller is None:
             raise _unauthorized(request.headers)
+        caller.check_roles(roles)
         return caller
-
-    async def until_changed(self, request: web.Request, caller: Caller) -> None:
-        """Wait until the token of *request* is revoked or its rights change."""
-        while self.is_current(request, caller):
-            await self._changed.wait()
-
-    def is_current(self, request: web.Request, caller: Caller | None) -> bool:
-        """Whether the token of *request* still has the rights of *caller*."""
-        try:
-            return self.identify(request) == caller
-        except Problem:
-            return False
 
     def _find(self, written: str) -> Caller | None:
         assert self._file is not None, "without a file there are no tokens"
         token = self._file.value.find(written)
         return None if token is None else caller_of(token)
-
-    def _tell(self) -> None:
-        """Wake all coroutines that are waiting for the tokens to change."""
-        self._changed.set()
-        self._changed = asyncio.Event()
 
 
 def _unauthorized(headers: Mapping[str, str]) -> Problem:

@@ -97,7 +97,7 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
     """
     task = await _find(replica, queries.GetTask(task_id))
     if task is None or not caller.may_use(task.queue):
-        raise Problem("task_unknown", f"there is no task {task_id}")
+        raise unknown_task(task_id)
 
 
 async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None:
@@ -108,7 +108,17 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
     """
     worker = await _find(replica, queries.GetWorker(worker_id))
     if worker is None or not _sees_worker(caller, worker):
-        raise Problem("worker_unknown", f"there is no worker {worker_id}")
+        raise unknown_worker(worker_id)
+
+
+def unknown_task(task_id: str) -> Problem:
+    """The error for a hidden task, which is the same as for one that does not exist."""
+    return Problem("task_unknown", f"there is no task {task_id}")
+
+
+def unknown_worker(worker_id: str) -> Problem:
+    """The error for a hidden worker, which is the same as for one that does not exist."""
+    return Problem("worker_unknown", f"there is no worker {worker_id}")
 
 
 async def _find(replica: Replica, query: Query[A | None]) -> A | None:

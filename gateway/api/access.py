@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Role
 from quorate.gateway.schema import queries
 from quorate.gateway.server.calls import Call, Reply

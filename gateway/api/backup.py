@@ -12,6 +12,7 @@ import logging
 from aiohttp import web
 
 from quorate.cluster.errors import StorageError
+from quorate.gateway.access.permits import while_allowed
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
@@ -30,8 +31,8 @@ _log = logging.getLogger(__name__)
 async def download(request: web.Request, service: Service) -> web.StreamResponse:
     """Send the backup.
 
-    If sending fails halfway, abort the connection, so that the client cannot mistake a partial
-    backup for a complete one.
+    If sending fails halfway, or the token is revoked, abort the connection, so that the client
+    cannot mistake a partial backup for a complete one.
     """
     queries.nothing(HttpCall(service, request).query)
     response = web.StreamResponse(headers=_HEADERS)
@@ -39,7 +40,7 @@ async def download(request: web.Request, service: Service) -> web.StreamResponse
         await response.prepare(request)
         return response
     try:
-        async with service.replica.copy() as copy:
+        async with while_allowed(), service.replica.copy() as copy:
             await response.prepare(request)
             async for part in copy.parts():
                 if service.is_stopping:
@@ -50,6 +51,10 @@ async def download(request: web.Request, service: Service) -> web.StreamResponse
         if not response.prepared:
             raise Problem("backup_failed", str(error)) from None
         _log.warning("a backup was not completed: %s", error)
+        _disconnect(request)
+    except Problem:
+        if not response.prepared:
+            raise
         _disconnect(request)
     except ConnectionError:
         _disconnect(request)

@@ -12,7 +12,7 @@ import re
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Count
-from quorate.gateway.access.callers import check_all_queues
+from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import field_types, queries, requests, serializers, timestamps
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.outcomes import write_headers

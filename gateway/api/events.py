@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -19,7 +20,8 @@ from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event, Position
 from quorate.cluster.state_machine.queries import Span
-from quorate.gateway.access.callers import Caller, current_caller
+from quorate.gateway.access.callers import Caller
+from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.schema import field_types, positions
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.positions import Place
@@ -186,7 +188,7 @@ _HEADERS = {
 
 
 async def follow(request: web.Request, service: Service) -> web.StreamResponse:
-    """Stream events until the client disconnects or the node stops."""
+    """Stream events until the client disconnects, its token changes, or the node stops."""
     after, wanted = asked(HttpCall(service, request).query, request.headers)
     caller = current_caller()
     if caller is not None and caller.is_limited:
@@ -206,8 +208,11 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
         response = web.StreamResponse(headers=_HEADERS)
         await response.prepare(request)
         if request.method != "HEAD":
-            await _EventStream(request, response, watch, wanted, service).run()
-        await response.write_eof()
+            with suppress(Problem):  # The client learns of a refusal when it reconnects.
+                async with while_allowed(unchanged(caller)):
+                    await _EventStream(request, response, watch, wanted, service).run()
+        async with streams.unless_stalled(request, streams.STALLED_SECONDS):
+            await response.write_eof()
     return response
 
 
@@ -227,7 +232,6 @@ class _EventStream:
         self._watch = watch
         self._wanted = wanted
         self._service = service
-        self._caller = current_caller()
         self._loop = asyncio.get_running_loop()
         self._reached = watch.start  # All events up to this position were sent or filtered out.
         self._keep_alive_at = 0.0
@@ -249,8 +253,6 @@ class _EventStream:
             except EventsLost as lost:
                 await self._write(_lost_frame(lost, self._service.mark))
                 return
-            if not self._service.gate.is_current(self._request, self._caller):
-                return  # The token's permissions changed. The client must reconnect.
             if events:
                 await self._send_events(events)
                 await asyncio.sleep(PACE_SECONDS)

@@ -26,7 +26,7 @@ from quorate.cluster.state_machine.flow_control.queries import LimitView, ListLi
 from quorate.cluster.state_machine.queries import Count, ListDurations, ListQueues, QueueView
 from quorate.cluster.state_machine.schedules.queries import CountSchedules, ScheduleCounts
 from quorate.cluster.state_machine.tasks.durations import BOUNDS_MS, DurationsRow, Plain
-from quorate.gateway.access.callers import check_all_queues
+from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import STALE
 from quorate.gateway.server.calls import HttpCall, header_of

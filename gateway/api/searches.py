@@ -10,7 +10,7 @@ import asyncio
 from dataclasses import replace
 from typing import TypeVar
 
-from quorate.cluster.results import Answered
+from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.queries import (
     FAILURE_STEP_MS,
     CountTasks,
@@ -135,7 +135,7 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
         if fitting < len(tasks) + len(found):
             if fitting > len(tasks):
                 more = replace(more, limit=fitting - len(tasks))
-                answered = await service.read_after(more, answered.index)
+                answered = await service.read(more, Reading(Consistency.STALE, answered.index))
                 tasks, following = (*tasks, *answered.value.tasks), answered.value.next
             break
         tasks, following = (*tasks, *found), answered.value.next
@@ -156,7 +156,7 @@ async def _next(service: Service, query: Query[A], index: int, until: float) -> 
         if began > until:
             detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
             raise Problem("overloaded", detail)
-        answered = await service.read_after(query, index)
+        answered = await service.read(query, Reading(Consistency.STALE, index))
         await asyncio.sleep(clock.time() - began)
     return answered
 

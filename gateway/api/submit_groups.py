@@ -13,7 +13,7 @@ from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Refusal, Refused, SubmitEach, SubmittedTask
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
-from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.api.tasks import GONE
 from quorate.gateway.schema import problems, submissions

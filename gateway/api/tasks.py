@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.queries import (
     TaskView,
     Timeline,
 )
+from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.schema import queries, requests, serializers, submissions
 from quorate.gateway.schema.flow_control import has_flow_control
 from quorate.gateway.schema.outcomes import read_headers, write_headers
@@ -211,11 +212,12 @@ async def _task_when_ended(
         answered = await call.service.read(GetTask(task_id), reading)
         if wait_seconds == 0 or answered.value is None or answered.value.status.is_final:
             return answered
-        await bell.wait(until)
+        async with call.service.while_visible(GetTask(task_id), unknown_task(task_id)):
+            await bell.wait(until)
         # Read the task again even after a timeout, so that the response shows the current progress.
-        # The first read was as fresh as requested, and `read_after` returns a state that is at
-        # least as new.
-        return await call.service.read_after(GetTask(task_id), max(answered.index, bell.index))
+        # The first read was as fresh as requested, and this one is at least as new.
+        since = Reading(Consistency.STALE, max(answered.index, bell.index))
+        return await call.service.read(GetTask(task_id), since)
 
 
 GONE = "gone"  # The status of a removed task whose idempotency key is still kept.

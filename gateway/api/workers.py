@@ -5,7 +5,8 @@ from __future__ import annotations
 from quorate.cluster.state_machine.commands import CompleteBatch, Drain, Leave
 from quorate.cluster.state_machine.queries import GetWorker, WorkerProgress
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
-from quorate.gateway.access.callers import is_for_all_queues
+from quorate.gateway.access.permits import is_for_all_queues
+from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.schema import queries, requests, serializers, worker_bodies
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
@@ -65,11 +66,13 @@ async def lease(call: Call) -> Reply:
     queries.nothing(call.query)
     worker_id = call.path_id("worker_unknown")
     wanted = await call.parse(lambda body: requests.wanted(body.value), empty={})
-    await call.service.check_worker(worker_id)
-    committed = await call.service.polls.lease(worker_id, wanted)
+    service = call.service
+    await service.check_worker(worker_id)
+    async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
+        committed = await service.polls.lease(worker_id, wanted)
     if not committed.reply:
         return Reply({"tasks": []}, headers=write_headers(committed))
-    progress = await call.service.read_after(WorkerProgress(worker_id), committed.index)
+    progress = await service.read_after(WorkerProgress(worker_id), committed.index)
     tasks = serializers.leases(committed.reply, progress.value)
     return Reply({"tasks": tasks}, headers=write_headers(committed))
 

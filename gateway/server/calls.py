@@ -18,6 +18,7 @@ from typing import TypeVar
 from aiohttp import web
 from msgspec import Struct
 
+from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.schema.bulk import LINES, decode_bulk
 from quorate.gateway.schema.preferences import preferred_wait
@@ -150,6 +151,7 @@ class HttpCall(Call):
         media = _media_of(self._request, is_bulk=many is not None)
         with bodies.reading(self._request) as reader:
             content = await reader.content()
+            renewed_caller()  # A body can take minutes to arrive.
             if not content and empty is not None:
                 return parse(Body(empty, _WRITTEN_IN[media]))
             if len(content) <= INLINE_BYTES_MAX:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
@@ -18,8 +18,9 @@ from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.machine import SIGNED_FROM
 from quorate.cluster.state_machine.queries import Query, Span
 from quorate.gateway.access import scopes
-from quorate.gateway.access.callers import current_caller
+from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.permits import current_caller, renewed_caller, while_allowed
 from quorate.gateway.access.signatures import signed
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Watching
@@ -27,7 +28,7 @@ from quorate.gateway.delivery.type_options import StatedOptions
 from quorate.gateway.delivery.worker_push import Sessions
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import mark_of
-from quorate.gateway.schema.problems import upgrade_pending
+from quorate.gateway.schema.problems import Problem, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.event_readers import Readers
@@ -127,6 +128,11 @@ class Service:
         """The state machine version in use. Do not propose commands that need a later version."""
         return self.replica.machine.version
 
+    @property
+    def timeout_seconds(self) -> float:
+        """How long each read and write of the current request may take."""
+        return _seconds_allowed.get()
+
     async def check_rules(self, needed: int, what: str) -> None:
         """Check that the cluster uses state machine version *needed* or a later one.
 
@@ -151,14 +157,16 @@ class Service:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
         Raises:
-            Problem: the state machine refused the command, or the caller's token is not valid for
-                the command's queue. For a refusal, the problem has the refusal's code.
+            Problem: the state machine refused the command, or the caller's token does not allow it.
+                For a refusal, the problem has the refusal's code.
             QuorateError: as `Replica.propose`.
         """
-        caller = current_caller()
-        if caller is not None:
-            if caller.is_limited:
+        checked = None
+        while (caller := renewed_caller()) != checked:  # The token may change during the check.
+            if caller is not None and caller.is_limited:
                 await scopes.check_command(self.replica, caller, command)
+            checked = caller
+        if caller is not None:
             command = signed(command, caller, rules=self.rules)
         started = self.now()
         committed = await self.replica.propose_nowait(
@@ -169,10 +177,12 @@ class Service:
 
     async def note_change(self, change: str, node: str | None = None) -> None:
         """If the caller used a token, add an event that says who changed the cluster."""
-        if current_caller() is None or self.rules < SIGNED_FROM:
+        caller = current_caller()  # The change has been made, even if the token is revoked now.
+        if caller is None or self.rules < SIGNED_FROM:
             return
         try:
-            await self.propose(NoteChange(change, node))
+            note = signed(NoteChange(change, node), caller, rules=self.rules)
+            await self.replica.propose(note, timeout_seconds=self.timeout_seconds)
         except QuorateError as error:
             _log.warning(
                 "cannot add the event about a change of the cluster (%s): %s", change, error
@@ -182,23 +192,28 @@ class Service:
         """Answer *query* from a state as fresh as the client requested.
 
         Raises:
-            Problem: the caller's token is not valid for the queue of the query.
+            Problem: the caller's token does not allow the query.
             QuorateError: as `Replica.read`.
         """
-        await self._check(query)
-        answered = await self.replica.read(
-            query,
-            consistency=reading.consistency,
-            min_index=reading.min_index,
-            timeout_seconds=_seconds_allowed.get(),
-        )
-        return _shown(query, answered)
+        while True:
+            caller = renewed_caller()
+            answered = await self._read(caller, query, reading)
+            if renewed_caller() == caller:  # The token may change while the read waits.
+                return answered
 
     async def read_after(self, query: Query[A], index: int) -> Answered[A]:
-        """Answer *query* from this node's state, once it includes the write at *index*."""
-        await self._check(query)
-        stale = Consistency.STALE
-        return _shown(query, await self.replica.read(query, consistency=stale, min_index=index))
+        """Read what this request has written at *index*, with the rights that allowed the write."""
+        return await self._read(current_caller(), query, Reading(Consistency.STALE, index))
+
+    def while_visible(self, query: Query[A], hidden: Problem) -> AbstractAsyncContextManager[None]:
+        """Like `while_allowed`; also raise *hidden* if the record of *query* becomes hidden."""
+
+        def check(caller: Caller) -> None:
+            found = self.replica.machine.answer(query) if caller.is_limited else None
+            if found is not None and scopes.shown(caller, query, found) is None:
+                raise hidden
+
+        return while_allowed(check)
 
     async def check_worker(self, worker_id: str) -> None:
         """Refuse a worker that serves queues for which the caller's token is not valid.
@@ -210,15 +225,17 @@ class Service:
         if caller is not None and caller.is_limited:
             await scopes.check_worker(self.replica, caller, worker_id)
 
-    async def _check(self, query: Query[A]) -> None:
-        caller = current_caller()
-        if caller is not None and caller.is_limited:
-            await scopes.check_query(self.replica, caller, query)
+    async def _read(self, caller: Caller | None, query: Query[A], reading: Reading) -> Answered[A]:
+        if caller is None or not caller.is_limited:
+            return await self._answer(query, reading)
+        await scopes.check_query(self.replica, caller, query)
+        answered = await self._answer(query, reading)
+        return replace(answered, value=scopes.shown(caller, query, answered.value))
 
-
-def _shown(query: Query[A], answered: Answered[A]) -> Answered[A]:
-    """The part of the answer that the caller may see."""
-    caller = current_caller()
-    if caller is None or not caller.is_limited:
-        return answered
-    return replace(answered, value=scopes.shown(caller, query, answered.value))
+    def _answer(self, query: Query[A], reading: Reading) -> Awaitable[Answered[A]]:
+        return self.replica.read(
+            query,
+            consistency=reading.consistency,
+            min_index=reading.min_index,
+            timeout_seconds=self.timeout_seconds,
+        )

@@ -43,6 +43,15 @@ class Guarded(NamedTuple):
         self.path.write_text("\n\n".join(kept))
         self.gate.refresh()
 
+    def change(self, token: str, roles: Sequence[str], queues: Sequence[str] = ()) -> None:
+        """Give a token other rights."""
+        digest = digest_of(token)
+        entries = self.path.read_text().split("\n\n")
+        place = next(place for place, each in enumerate(entries) if digest.hex() in each)
+        entries[place] = described(token_of(f"changed-{place}", digest, roles, queues))
+        self.path.write_text("\n\n".join(entries))
+        self.gate.refresh()
+
 
 def bearer(token: str) -> dict[str, str]:
     """The headers that carry a token."""

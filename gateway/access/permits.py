@@ -1,0 +1,169 @@
+"""The rights of a request while it is in progress, and the request that is being answered.
+
+The tokens file can change at any time. So a request renews its permit before each step, and a
+request that waits is interrupted when it loses its rights. A write that was already handed to the
+replica is answered with the rights that it began with, because a refusal would be untrue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
+
+from quorate.gateway.access.callers import Caller
+from quorate.gateway.schema.problems import Problem
+
+
+class TokenChanges:
+    """Counts the changes of the tokens file, and reports each to the requests that wait."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.listeners: dict[Callable[[], None], None] = {}
+
+    def tell(self) -> None:
+        """Report a change."""
+        self.count += 1
+        for listener in list(self.listeners):
+            listener()
+
+
+class Permit:
+    """The rights of one request, or of one WebSocket connection."""
+
+    __slots__ = ("_admit", "_changes", "_seen", "caller")
+
+    def __init__(self, admit: Callable[[], Caller], changes: TokenChanges) -> None:
+        """*admit* returns the request's caller according to the present tokens, or raises."""
+        self._admit = admit
+        self._changes = changes
+        self._seen = changes.count
+        self.caller = admit()  # As of the last renewal.
+
+    def renew(self) -> Caller:
+        """Return the caller with its present rights.
+
+        Raises:
+            Problem: 401 if the token was revoked, 403 if it has lost the role for this request.
+        """
+        if self._seen != self._changes.count:
+            self.caller = self._admit()
+            self._seen = self._changes.count
+        return self.caller
+
+    @contextmanager
+    def watched(
+        self, check: Callable[[Caller], None], refuse: Callable[[Problem], None]
+    ) -> Iterator[None]:
+        """Renew the permit and *check* its caller, now and after each change of the tokens.
+
+        The first problem that either of them raises is passed to *refuse*.
+        """
+        listeners = self._changes.listeners
+
+        def look() -> None:
+            try:
+                check(self.renew())
+            except Problem as problem:
+                del listeners[look]
+                refuse(problem)
+
+        listeners[look] = None
+        try:
+            look()
+            yield
+        finally:
+            listeners.pop(look, None)
+
+
+_current: ContextVar[Permit | None] = ContextVar("permit", default=None)
+
+
+@contextmanager
+def acting_with(permit: Permit | None) -> Iterator[None]:
+    """Give all requests in this context the rights of *permit*. None allows everything."""
+    token = _current.set(permit)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def current_permit() -> Permit | None:
+    """The permit of the request that is being answered; None if it needs no token."""
+    return _current.get()
+
+
+def current_caller() -> Caller | None:
+    """The caller as of the last renewal of its permit; None if the request needs no token."""
+    permit = _current.get()
+    return None if permit is None else permit.caller
+
+
+def is_for_all_queues() -> bool:
+    """Whether the caller may do something that concerns all queues."""
+    caller = current_caller()
+    return caller is None or not caller.is_limited
+
+
+def check_all_queues() -> None:
+    """Refuse a caller whose token is valid for some queues only.
+
+    Raises:
+        Problem: 403.
+    """
+    caller = current_caller()
+    if caller is not None:
+        caller.check_all_queues()
+
+
+def renewed_caller() -> Caller | None:
+    """The caller with its present rights; None if the request needs no token.
+
+    Raises:
+        Problem: as `Permit.renew`.
+    """
+    permit = _current.get()
+    return None if permit is None else permit.renew()
+
+
+@asynccontextmanager
+async def while_allowed(check: Callable[[Caller], None] = lambda _: None) -> AsyncIterator[None]:
+    """Cancel the body of this context as soon as the request loses its rights.
+
+    *check* raises a `Problem` if the caller, who still has the request's role, may not go on.
+
+    Raises:
+        Problem: as `Permit.renew`, or from *check*.
+    """
+    permit = _current.get()
+    if permit is None:
+        yield
+        return
+    check(permit.renew())
+    refusals: list[Problem] = []
+
+    def refuse(problem: Problem) -> None:
+        refusals.append(problem)
+        limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            with permit.watched(check, refuse):
+                yield
+    except TimeoutError:
+        if not refusals:
+            raise
+        raise refusals[0] from None
+
+
+def unchanged(caller: Caller | None) -> Callable[[Caller], None]:
+    """A check for streams and connections, which end if the rights of *caller* change at all."""
+
+    def check(now: Caller) -> None:
+        if now != caller:
+            raise Problem("forbidden", "the token was changed: connect again")
+
+    return check
