@@ -225,9 +225,12 @@ class CallsInFlight:
         """
         worker_id = call.path_id("worker_unknown")
         offering = await call.parse(lambda body: requests.offering(body.value))
-        await self._service.check_worker(worker_id)
-        index = await self._service.sessions.offer(worker_id, offering, self._outbox)
-        offered = {"success": True, "complete_batch": self._service.rules >= BATCHES_FROM}
+        service = self._service
+        await service.check_worker(worker_id)
+        index = await service.sessions.offer(
+            worker_id, offering, self._outbox, service.timeout_seconds
+        )
+        offered = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
         return Reply(offered, headers={_INDEX: str(index)})
 
     def _reply_problem(self, number: int, problem: Problem) -> None:

@@ -41,7 +41,8 @@ async def set_limit(call: Call) -> Reply:
     committed = await call.service.propose(SetLimit(name, settings))
     headers = write_headers(committed)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
-    shown = serializers.limit(_known(name, view, headers))
+    # The limit was set, even if another request has already deleted it.
+    shown = serializers.limit(view or LimitView(name, settings, in_use=0))
     return Reply(shown, 201 if committed.reply.is_new else 200, headers)
 
 

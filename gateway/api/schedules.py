@@ -68,7 +68,9 @@ async def put(call: Call) -> Reply:
     committed = await _proposed(call, command)
     changed = committed.reply
     change = "created" if changed.is_new else "none" if changed.is_duplicate else "updated"
-    shown = {**await _after(call, name, committed.index), "change": change}
+    view = (await call.service.read_after(GetSchedule(name), committed.index)).value
+    # The schedule was stored, even if another request has already deleted it.
+    shown = {**schedules.schedule(view or _ended(command)), "change": change}
     return Reply(shown, 201 if changed.is_new else 200, write_headers(committed))
 
 
@@ -103,8 +105,9 @@ async def run(call: Call) -> Reply:
 async def _change(call: Call, command: Command[ScheduleChanged | Refused]) -> Reply:
     queries.nothing(call.query)
     committed = await _proposed(call, command)
-    shown = await _after(call, committed.reply.name, committed.index)
-    return Reply(shown, headers=write_headers(committed))
+    name, headers = committed.reply.name, write_headers(committed)
+    view = (await call.service.read_after(GetSchedule(name), committed.index)).value
+    return Reply(schedules.schedule(_known(name, view, headers)), headers=headers)
 
 
 async def _proposed(call: Call, command: Command[R | Refused]) -> Committed[R]:
@@ -112,10 +115,22 @@ async def _proposed(call: Call, command: Command[R | Refused]) -> Committed[R]:
     return await call.service.propose(command)
 
 
-async def _after(call: Call, name: str, index: int) -> dict[str, object]:
-    """Read the schedule once this node has applied the write at log index *index*."""
-    view = (await call.service.read_after(GetSchedule(name), index)).value
-    return schedules.schedule(_known(name, view, {}))
+def _ended(command: PutSchedule) -> ScheduleView:
+    """The schedule of *command*, without any past or future tasks."""
+    return ScheduleView(
+        name=command.name,
+        definition=command.definition,
+        is_paused=False,
+        note=None,
+        after_ms=0,
+        moments=(),
+        is_last_known=True,
+        queued_ms=None,
+        last=None,
+        submitted=0,
+        missed=0,
+        skipped=0,
+    )
 
 
 def _known(name: str, view: ScheduleView | None, headers: dict[str, str]) -> ScheduleView:

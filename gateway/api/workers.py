@@ -44,10 +44,10 @@ async def register(call: Call) -> Reply:
     session, options = await call.parse(
         lambda body: requests.register(body.value, defaults, node=node, rules=rules), empty={}
     )
-    if options is not None and is_for_all_queues():
-        # These options affect all queues, so only a token for all queues may set them.
-        await call.service.type_options.state(options)
-    committed = await call.service.propose(session)
+    if not is_for_all_queues():
+        options = None  # They affect all queues, so only a token for all queues may set them.
+    async with call.service.type_options.stating(options, session.worker_id):
+        committed = await call.service.propose(session)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered = {
         "worker_id": committed.reply.worker_id,
@@ -69,7 +69,7 @@ async def lease(call: Call) -> Reply:
     service = call.service
     await service.check_worker(worker_id)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
-        committed = await service.polls.lease(worker_id, wanted)
+        committed = await service.polls.lease(worker_id, wanted, service.timeout_seconds)
     if not committed.reply:
         return Reply({"tasks": []}, headers=write_headers(committed))
     progress = await service.read_after(WorkerProgress(worker_id), committed.index)

@@ -6,6 +6,9 @@ commands in one batch. The first command repeats the offer, and its reply lists 
 that were leased during the poll. The second command closes the poll by offering zero slots with the
 next epoch. No task can be leased between the two commands.
 
+A poll that is not answered with its leases, because the client has gone or a step has failed, is
+*abandoned*: the node closes it as soon as it can, and releases its leases.
+
 While a client waits, its open connection shows that the worker is alive, so the node sends
 heartbeats for the worker.
 
@@ -19,19 +22,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Coroutine, Iterable
-from dataclasses import replace
-from typing import Any, NamedTuple
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from quorate.cluster.errors import QuorateError
+from quorate.cluster.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import Committed, Consistency
-from quorate.cluster.state_machine.commands import Heartbeat, Offer, Offered, Refused, Release
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
+from quorate.cluster.state_machine.commands import Heartbeat, Offer, Release
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.queries import GetWorker, WorkerLeases, WorkerProgress
+from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.notifier import Bell, Watching
-from quorate.gateway.schema.outcomes import accepted
+from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.requests import Wanted
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting
@@ -51,12 +57,16 @@ _DRAWN_BITS = 15
 Given = Committed[tuple[Lease, ...]]
 
 
-class Poll(NamedTuple):
+@dataclass(slots=True)
+class Poll:
     """One poll: its worker, its epoch and the maximum number of tasks to lease."""
 
     worker_id: str
     epoch: int  # Always even. An offer with `epoch + 1` closes the poll.
     slots: int
+    held_token: int  # The newest lease that the worker had before the poll; 0 if it had none.
+    timeout_seconds: float  # The time limit of each step.
+    is_open: bool = False  # Whether its first offer is known to be committed.
 
     def offer(self) -> Offer:
         """The `Offer` command that opens the poll. Repeating it only returns the poll's leases."""
@@ -68,11 +78,10 @@ class Poll(NamedTuple):
 
 
 class Known(NamedTuple):
-    """A worker's latest request, kept so that a retry of the request gets the same answer."""
+    """A worker's latest answered request, kept so that a retry gets the same answer."""
 
     request_id: str | None
-    poll: Poll
-    tokens: frozenset[int] | None = None  # None until the request is answered.
+    tokens: frozenset[int]
 
 
 class Polls:
@@ -84,17 +93,19 @@ class Polls:
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._running: dict[str, tuple[str | None, Bell]] = {}
         self._remembered: OrderedDict[str, Known] = OrderedDict()
-        self._returning: set[asyncio.Task[None]] = set()
+        self._cleanups = Cleanups()
 
-    async def lease(self, worker_id: str, wanted: Wanted) -> Given:
+    async def lease(
+        self, worker_id: str, wanted: Wanted, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+    ) -> Given:
         """Lease tasks to the worker.
 
         If no task is available, wait for one. If the wait times out, return no leases.
 
         Raises:
             Problem: there is no such worker, or its session has ended.
-            QuorateError: see `Replica.propose`. If tasks were leased despite the error, a retry
-                with the same request id returns their leases.
+            NotCommitted: no task was or will be leased.
+            OutcomeUnknown: tasks may have been leased. This node releases them as soon as it can.
         """
         until = asyncio.get_running_loop().time() + wanted.wait_seconds
         is_repeat = self._end_repeated(worker_id, wanted.request_id)
@@ -106,36 +117,40 @@ class Polls:
             status = self._replica.status()
             return Committed((), status.applied_index, status.term)
         try:
-            return await self._fitting(worker_id, await self._in_turn(worker_id, wanted, until))
+            given = await self._in_turn(worker_id, wanted, until, timeout_seconds)
+            return self._fitting(worker_id, given)
         finally:
             turn.release()
 
     async def close(self) -> None:
-        """Wait until the leases of disconnected clients are released."""
-        await asyncio.gather(*self._returning)
+        """Wait until the leases of abandoned polls are released, or the time for that is up."""
+        await self._cleanups.close(timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
 
-    async def _in_turn(self, worker_id: str, wanted: Wanted, until: float) -> Given:
-        if again := await self._answered_before(worker_id, wanted.request_id):
+    async def _in_turn(self, worker_id: str, wanted: Wanted, until: float, seconds: float) -> Given:
+        # After a new offer, the leases of an abandoned poll could no longer be told from others.
+        if not await self._cleanups.finished(worker_id, timeout_seconds=seconds):
+            raise NoQuorum("the worker's previous lease request could not be closed in time")
+        if again := await self._answered_before(worker_id, wanted.request_id, seconds):
             return again
-        if wanted.lease_tokens is not None and (unseen := await self._unseen(worker_id, wanted)):
+        if unseen := await self._unseen(worker_id, wanted, seconds):
             return unseen
-        poll = Poll(worker_id, await self._next_epoch(worker_id), wanted.slots)
-        known = Known(wanted.request_id, poll)
-        self._remember(known)
+        poll = await self._next_poll(worker_id, wanted.slots, seconds)
         with self._watching.worker_leasing(worker_id) as bell:
             self._running[worker_id] = (wanted.request_id, bell)
             try:
                 given = await self._run(poll, bell, until)
             finally:
                 del self._running[worker_id]
-        self._remember(known._replace(tokens=frozenset(lease.token for lease in given.reply)))
+        tokens = frozenset(lease.token for lease in given.reply)
+        self._remember(worker_id, Known(wanted.request_id, tokens))
         return given
 
     async def _run(self, poll: Poll, bell: Bell, until: float) -> Given:
         closing: asyncio.Task[Given] | None = None
         try:
             if asyncio.get_running_loop().time() < until:
-                offered = _leased(await self._replica.propose(poll.offer()))
+                offered = await self._offer(poll.offer(), poll.timeout_seconds)
+                poll.is_open = True
                 if len(offered.reply) >= poll.slots:
                     return offered
                 if not offered.reply:
@@ -144,8 +159,8 @@ class Polls:
             # needs its result, because closing the poll a second time would return no leases.
             closing = asyncio.create_task(self._close(poll))
             return await asyncio.shield(closing)
-        except asyncio.CancelledError:
-            self._give_back(poll, closing)
+        except (asyncio.CancelledError, OutcomeUnknown):
+            self._cleanups.start(poll.worker_id, self._give_back(poll, closing))
             raise
 
     async def _wait(self, worker_id: str, bell: Bell, until: float) -> None:
@@ -171,61 +186,86 @@ class Polls:
                 _log.info("heartbeat for worker %s failed: %s", worker_id, error)
 
     async def _close(self, poll: Poll) -> Given:
-        """Close the poll, and return all leases made under it."""
-        taken, withdrawn = await asyncio.gather(
-            self._replica.propose(poll.offer()), self._replica.propose(poll.withdrawal())
-        )
-        _leased(withdrawn)
-        return _leased(taken)
+        """Close the poll, and return all leases made under it.
 
-    async def _next_epoch(self, worker_id: str) -> int:
-        answered = await self._replica.read(GetWorker(worker_id))
+        Raises:
+            NotCommitted: only if the poll was never opened.
+        """
+        taken, withdrawn = await asyncio.gather(
+            self._offer(poll.offer(), poll.timeout_seconds),
+            self._offer(poll.withdrawal(), poll.timeout_seconds),
+            return_exceptions=True,
+        )
+        if isinstance(taken, NotCommitted) and not poll.is_open:
+            raise taken
+        with after_step("the worker has asked for tasks"):
+            if isinstance(taken, BaseException):
+                raise taken
+            if isinstance(withdrawn, BaseException):
+                raise withdrawn
+        return taken
+
+    async def _offer(self, offer: Offer, seconds: float) -> Given:
+        offered = accepted(await self._replica.propose(offer, timeout_seconds=seconds))
+        return Committed(offered.reply.leases, offered.index, offered.term)
+
+    async def _next_poll(self, worker_id: str, slots: int, seconds: float) -> Poll:
+        answered = await self._replica.read(GetWorker(worker_id), timeout_seconds=seconds)
         if answered.value is None:
             raise Problem("worker_unknown", f"worker {worker_id} is not registered: register it")
         if answered.value.status is WorkerStatus.LOST:
             raise Problem(
                 "worker_lost", f"the session of worker {worker_id} has ended: register again"
             )
-        return (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
+        epoch = (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
+        held = self._replica.machine.answer(WorkerLeases(worker_id))
+        return Poll(worker_id, epoch, slots, held[-1].token if held else 0, seconds)
 
-    async def _answered_before(self, worker_id: str, request_id: str | None) -> Given | None:
+    async def _answered_before(
+        self, worker_id: str, request_id: str | None, seconds: float
+    ) -> Given | None:
         """Return the leases of an earlier request with this id that are still valid, or None."""
         known = self._remembered.get(worker_id)
         if known is None or request_id is None or known.request_id != request_id:
             return None
-        if known.tokens is None:  # The earlier request was not answered, but may have leased tasks.
-            closed = await self._close(known.poll)
-            return closed if closed.reply else None
-        answered = await self._replica.read(WorkerLeases(worker_id))
+        answered = await self._replica.read(WorkerLeases(worker_id), timeout_seconds=seconds)
         leases = tuple(lease for lease in answered.value if lease.token in known.tokens)
         return Committed(leases, answered.index, answered.term) if leases else None
 
-    async def _unseen(self, worker_id: str, wanted: Wanted) -> Given | None:
+    async def _unseen(self, worker_id: str, wanted: Wanted, seconds: float) -> Given | None:
         """Return the leases that the worker has but did not list in its request, or None."""
-        heartbeat = Heartbeat(worker_id, wanted.lease_tokens or (), self._replica.node_id)
-        renewed = accepted(await self._replica.propose(heartbeat))
-        answered = await self._replica.read(
-            WorkerLeases(worker_id), consistency=Consistency.STALE, min_index=renewed.index
-        )
-        named = frozenset(heartbeat.lease_tokens)
-        unseen = tuple(lease for lease in answered.value if lease.token not in named)
-        return Committed(unseen[: wanted.slots], renewed.index, renewed.term) if unseen else None
+        if wanted.lease_tokens is None:
+            return None
+        named = frozenset(wanted.lease_tokens)
 
-    async def _fitting(self, worker_id: str, given: Given) -> Given:
+        def unseen() -> tuple[Lease, ...]:
+            held = self._replica.machine.answer(WorkerLeases(worker_id))
+            return tuple(lease for lease in held if lease.token not in named)[: wanted.slots]
+
+        heartbeat = Heartbeat(worker_id, wanted.lease_tokens, self._replica.node_id)
+        accepted(await self._replica.propose(heartbeat, timeout_seconds=seconds))
+        if not unseen():
+            return None
+        # End the poll that made these leases. It may still be open, and its node would release
+        # them when it closes the poll.
+        poll = await self._next_poll(worker_id, 0, seconds)
+        ended = await self._offer(poll.withdrawal(), seconds)
+        leases = unseen()
+        return replace(ended, reply=leases) if leases else None
+
+    def _fitting(self, worker_id: str, given: Given) -> Given:
         """The leases that fit into one response; the others are released at once."""
         if not given.reply:
             return given
-        answered = await self._replica.read(
-            WorkerProgress(worker_id), consistency=Consistency.STALE, min_index=given.index
-        )
-        count = leases_fitting(given.reply, answered.value, ANSWER_BYTES_MAX)
+        progress = self._replica.machine.answer(WorkerProgress(worker_id))
+        count = leases_fitting(given.reply, progress, ANSWER_BYTES_MAX)
         if count < len(given.reply):
-            self._return(self._release_all(worker_id, given.reply[count:]))
+            self._cleanups.start(worker_id, self._release_all(worker_id, given.reply[count:]))
         return replace(given, reply=given.reply[:count])
 
-    def _remember(self, known: Known) -> None:
-        self._remembered[known.poll.worker_id] = known
-        self._remembered.move_to_end(known.poll.worker_id)
+    def _remember(self, worker_id: str, known: Known) -> None:
+        self._remembered[worker_id] = known
+        self._remembered.move_to_end(worker_id)
         if len(self._remembered) > REMEMBERED_MAX:
             self._remembered.popitem(last=False)
 
@@ -240,37 +280,30 @@ class Polls:
         bell.ring()
         return True
 
-    def _give_back(self, poll: Poll, closing: asyncio.Task[Given] | None) -> None:
-        closed = closing or asyncio.create_task(self._close(poll))
-        self._return(self._release_given(poll.worker_id, closed))
+    async def _give_back(self, poll: Poll, closing: asyncio.Task[Given] | None) -> None:
+        """Close an abandoned poll, and release its leases."""
+        poll.timeout_seconds = PROPOSE_TIMEOUT_SECONDS  # No client waits any more.
+        closed = None
+        with suppress(Problem):  # The worker's session has ended, and its leases with it.
+            if closing is not None:
+                with suppress(QuorateError):
+                    closed = await closing
+            what = f"closing a long poll of worker {poll.worker_id}"
+            closed = closed or await until_committed(partial(self._close, poll), what)
+            await self._release_all(poll.worker_id, closed.reply or self._left_by(poll))
 
-    def _return(self, returning: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(returning)
-        self._returning.add(task)
-        task.add_done_callback(self._returning.discard)
-
-    async def _release_given(self, worker_id: str, closed: asyncio.Task[Given]) -> None:
-        """Release the leases of a client that has disconnected."""
-        try:
-            given = await closed
-        except (QuorateError, Problem) as error:
-            _log.info("closing a long poll of worker %s failed: %s", worker_id, error)
-        else:
-            await self._release_all(worker_id, given.reply)
+    def _left_by(self, poll: Poll) -> tuple[Lease, ...]:
+        """The leases of a poll that was closed by a command whose reply is lost."""
+        machine = self._replica.machine
+        worker = machine.answer(GetWorker(poll.worker_id))
+        if not poll.is_open or worker is None or worker.epoch != poll.withdrawal().epoch:
+            return ()  # They may belong to another poll. The worker's heartbeats sort that out.
+        return machine.answer(WorkerLeases(poll.worker_id, above=poll.held_token))
 
     async def _release_all(self, worker_id: str, leases: Iterable[Lease]) -> None:
-        """Release leases that the worker will not get.
-
-        If releasing fails, the leases expire anyway, because the worker's heartbeats do not list
-        them.
-        """
-        try:
-            releases = (Release(lease.task_id, lease.token) for lease in leases)
-            await asyncio.gather(*map(self._replica.propose, releases))
-        except QuorateError as error:
-            _log.info("releasing leases of worker %s failed: %s", worker_id, error)
-
-
-def _leased(committed: Committed[Offered | Refused]) -> Given:
-    offered = accepted(committed)
-    return Committed(offered.reply.leases, offered.index, offered.term)
+        """Release leases that the worker will not get."""
+        releases = [Release(lease.task_id, lease.token) for lease in leases]
+        await until_committed(
+            lambda: asyncio.gather(*map(self._replica.propose, releases)),
+            f"releasing leases of worker {worker_id}",
+        )

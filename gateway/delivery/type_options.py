@@ -8,11 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import SetTypeOptions
+from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.queries import GetWorker
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.gateway.schema.outcomes import after_step
 
 LOOK_SECONDS = 0.25
 WAITING_MAX = 1_000  # Maximum number of waiting commands. If there are more, the oldest is dropped.
@@ -29,15 +34,29 @@ class StatedOptions:
         self._waiting: dict[tuple[str, ...], SetTypeOptions] = {}
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
-    async def state(self, command: SetTypeOptions) -> None:
-        """Store the options, either now or once the cluster has been upgraded.
+    @asynccontextmanager
+    async def stating(self, command: SetTypeOptions | None, worker_id: str) -> AsyncIterator[None]:
+        """Store the options, if any, of the worker that the body of this context registers.
+
+        They are stored first, so that they apply once the worker is listed. The options of a lost
+        worker, whose registration will be refused, are ignored.
 
         Raises:
             QuorateError: see `Replica.propose`; storing the same options again is safe.
         """
-        if self._replica.machine.version >= OPTIONS_KEPT_FROM:
+        machine = self._replica.machine
+        worker = None if command is None else machine.answer(GetWorker(worker_id))
+        if command is None or (worker is not None and worker.status is WorkerStatus.LOST):
+            yield
+        elif machine.version >= OPTIONS_KEPT_FROM:
             await self._replica.propose(command)
-            return
+            with after_step("the options of the task types were stored"):
+                yield
+        else:
+            yield
+            self._keep(command)
+
+    def _keep(self, command: SetTypeOptions) -> None:
         self._waiting.pop(command.types, None)
         self._waiting[command.types] = command
         if len(self._waiting) > WAITING_MAX:

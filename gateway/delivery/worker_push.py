@@ -22,9 +22,9 @@ import logging
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
-from quorate.cluster.errors import QuorateError
+from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
-from quorate.cluster.results import Consistency
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
 from quorate.cluster.state_machine.commands import Command, Heartbeat, Offer, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.queries import (
     WorkerProgress,
 )
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
+from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.outcomes import accepted
@@ -185,8 +186,8 @@ def _parts(leases: list[Lease], progress: tuple[Progress, ...]) -> Iterator[list
 
 R = TypeVar("R")
 
-# The time limit for withdrawing the offer of a disconnected worker. After a timeout, the offer
-# stays in effect until the worker's session ends.
+# How long a stopping node waits for withdrawals. An offer that is not withdrawn by then stays in
+# effect until its worker makes another, or its session ends.
 WITHDRAWAL_SECONDS = 1.0
 
 _log = logging.getLogger(__name__)
@@ -210,9 +211,16 @@ class Sessions:
         self._replica = replica
         self._watching = watching
         self._by_worker: dict[str, Session] = {}
-        self._ending: set[asyncio.Task[None]] = set()
+        self._cleanups = Cleanups()
+        self._withdrawing: dict[str, int] = {}  # The epoch to withdraw, by worker.
 
-    async def offer(self, worker_id: str, offering: Offering, outbox: Outbox) -> int:
+    async def offer(
+        self,
+        worker_id: str,
+        offering: Offering,
+        outbox: Outbox,
+        timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS,
+    ) -> int:
         """Accept a worker's offer, and from now on push its tasks into *outbox*.
 
         Instructions to stop a task or to drain are pushed in the same way.
@@ -223,12 +231,19 @@ class Sessions:
             Problem: the worker is unknown or lost, or has made an offer with a higher epoch.
             QuorateError: see `Replica.propose`; repeating the offer with the same epoch is safe.
         """
+        former = self._by_worker.get(worker_id)
         session = self._session(worker_id, offering.epoch, outbox)
         tokens = offering.lease_tokens
         if tokens is None and session.pushing is None:
             tokens = ()  # The worker did not list its leases, so send it all of them.
         try:
-            index = await self._commit(worker_id, offering, tokens)
+            index = await self._commit(worker_id, offering, tokens, timeout_seconds)
+        except NotCommitted as error:
+            if former is None or former is session:
+                raise
+            self._end(former)  # Its offer is still in effect, but its tasks are no longer pushed.
+            ended = "the offer of the previous connection has ended"
+            raise OutcomeUnknown(f"{ended}, but then: {error}") from error
         except Problem:
             if session.epoch == offering.epoch:
                 self._forget(session)
@@ -248,8 +263,8 @@ class Sessions:
             self._end(session)
 
     async def close(self) -> None:
-        """Wait until every withdrawal has succeeded or failed."""
-        await asyncio.gather(*self._ending)
+        """Wait until every withdrawal has succeeded, or its time is up."""
+        await self._cleanups.close(timeout_seconds=WITHDRAWAL_SECONDS)
 
     def _session(self, worker_id: str, epoch: int, outbox: Outbox) -> Session:
         """Return the worker's session on this connection, and end any on another connection."""
@@ -265,17 +280,23 @@ class Sessions:
         return session
 
     async def _commit(
-        self, worker_id: str, offering: Offering, tokens: tuple[int, ...] | None
+        self, worker_id: str, offering: Offering, tokens: tuple[int, ...] | None, seconds: float
     ) -> int:
         """Assign the worker to this node and commit its offer, in one batch."""
         epoch = offering.epoch << 1
         ahead = offering.ahead if self._replica.machine.version >= AHEAD_FROM else ()
         offer = Offer(worker_id, epoch, offering.slots, is_standing=True, ahead=ahead)
         if tokens is None:
-            index = await self._propose(offer)
+            index = await self._propose(offer, seconds)
         else:
             heartbeat = Heartbeat(worker_id, tokens, self._replica.node_id)
-            _, index = await asyncio.gather(self._propose(heartbeat), self._propose(offer))
+            # Only the offer's outcome counts: an error of the heartbeat must not hide its success.
+            renewing = self._replica.propose_nowait(heartbeat, timeout_seconds=seconds)
+            try:
+                index = await self._propose(offer, seconds)
+            finally:
+                if not renewing.cancel():
+                    renewing.exception()
         # With `min_index`, the read waits until this node has applied the offer.
         stale = Consistency.STALE
         worker = await self._replica.read(GetWorker(worker_id), consistency=stale, min_index=index)
@@ -283,8 +304,8 @@ class Sessions:
             raise _superseded(worker_id)
         return index
 
-    async def _propose(self, command: Command[R | Refused]) -> int:
-        return accepted(await self._replica.propose(command)).index
+    async def _propose(self, command: Command[R | Refused], seconds: float) -> int:
+        return accepted(await self._replica.propose(command, timeout_seconds=seconds)).index
 
     def _push(self, session: Session, tokens: tuple[int, ...] | None) -> None:
         if session.pushing is None:
@@ -295,9 +316,10 @@ class Sessions:
 
     def _end(self, session: Session) -> None:
         self._forget(session)
-        task = asyncio.create_task(self._withdraw(session))
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)
+        worker_id = session.worker_id
+        if worker_id not in self._withdrawing:
+            self._cleanups.start(worker_id, self._withdraw(worker_id))
+        self._withdrawing[worker_id] = max(session.epoch, self._withdrawing.get(worker_id, 0))
 
     def _forget(self, session: Session) -> None:
         if self._by_worker.get(session.worker_id) is session:
@@ -305,13 +327,20 @@ class Sessions:
         if session.task is not None:
             session.task.cancel()
 
-    async def _withdraw(self, session: Session) -> None:
-        """Withdraw the offer. If this fails, it stays in effect until the worker's session ends."""
-        withdrawal = Offer(session.worker_id, session.epoch << 1 | 1, 0, is_standing=True)
+    async def _withdraw(self, worker_id: str) -> None:
+        """Withdraw the offers of the worker's ended connections, however long that takes."""
+
+        async def attempt() -> int:
+            epoch = self._withdrawing[worker_id]
+            await self._replica.propose(Offer(worker_id, epoch << 1 | 1, 0, is_standing=True))
+            return epoch
+
+        what = f"withdrawing the offer of worker {worker_id}"
         try:
-            accepted(await self._replica.propose(withdrawal, timeout_seconds=WITHDRAWAL_SECONDS))
-        except (QuorateError, Problem) as error:
-            _log.info("withdrawing the offer of worker %s failed: %s", session.worker_id, error)
+            while await until_committed(attempt, what) < self._withdrawing[worker_id]:
+                pass  # Another connection of the worker has ended meanwhile.
+        finally:
+            del self._withdrawing[worker_id]
 
 
 def _note_failure(pushing: asyncio.Task[None]) -> None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
+from quorate.cluster.errors import NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Refused
 from quorate.gateway.schema.problems import of_refusal
@@ -23,6 +26,19 @@ def accepted(committed: Committed[R | Refused]) -> Committed[R]:
     if isinstance(committed.reply, Refused):
         raise of_refusal(committed.reply, write_headers(committed))
     return committed  # type: ignore[return-value]  # The reply was checked above.
+
+
+@contextmanager
+def after_step(done: str) -> Iterator[None]:
+    """Run a later step of a request that has already had the effect *done*.
+
+    Raises:
+        OutcomeUnknown: in place of an error which would say that the request had no effect.
+    """
+    try:
+        yield
+    except (NotCommitted, NotCaughtUp) as error:
+        raise OutcomeUnknown(f"{done}, but then: {error}") from error
 
 
 def write_headers(committed: Committed[R]) -> dict[str, str]:
