@@ -27,22 +27,19 @@ class Observer:
         self._ended: dict[str, float] = {}
         self._disks: dict[str, int] = {}  # How often each node's disk had been replaced.
 
-    def look(self, node: SimulatedNode, applied_index: int | None = None) -> None:
-        """Record what *node* would answer to `GET /cluster` now."""
+    def look(self, node: SimulatedNode, applied_index: int, state_hash: bytes) -> None:
+        """Record what *node*, which is in this state, would answer to `GET /cluster` now."""
         if node.replica is None:
             return
-        engine, machine = node.replica.engine, node.replica.machine
+        engine = node.replica.engine
         role = "leader" if engine.is_leader else "follower"
-        indexes = engine.commit_index, applied_index or engine.applied_index
-        state_hash = machine.state_hash.hex()
-        self.sights.append(
-            Sight(self._world.now, node.name, role, engine.term, *indexes, state_hash)
-        )
+        shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
+        self.sights.append(Sight(self._world.now, node.name, role, *shown))
 
-    def applied(self, node: SimulatedNode, entry: Entry) -> None:
+    def applied(self, node: SimulatedNode, entry: Entry, state_hash: bytes) -> None:
         """*node* applied *entry*."""
         self.logs[node.name][entry.index] = entry
-        self.look(node, entry.index)
+        self.look(node, entry.index, state_hash)
 
     def ended(self, node: SimulatedNode) -> None:
         """The process of *node* has ended."""

@@ -170,7 +170,7 @@ class Judge:
     def applied(
         self, node: SimulatedNode, index: int, term: int, command: bytes | None, state_hash: bytes
     ) -> None:
-        self.observer.applied(node, Entry(index, term, command))
+        self.observer.applied(node, Entry(index, term, command), state_hash)
         last = self._applied.get(node.name, 0)
         if index <= last:
             self.broken(
@@ -328,8 +328,8 @@ class Judge:
                 if parted is not None:
                     self.broken("log matching", f"{node.name}, {other.name}: entry {parted}")
             self._check_majority(node, engine)
-            self.observer.look(node)
             assert node.replica is not None
+            self.observer.look(node, engine.applied_index, node.replica.machine.state_hash)
             for sentence in invariants.check(node.replica.machine):
                 self.broken("the state machine's invariants", f"{node.name}: {sentence}")
 
