@@ -30,6 +30,7 @@ STATE_MACHINE = (
         "flow_control.gates",
         "flow_control.keys",
         "flow_control.limit_registry",
+        "flow_control.savings",
         "flow_control.shares",
     ),
     *("flow_control.unique_tasks", "flow_control.usage"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.model import PENDING, SharedKind, Task, TaskStatus, key_of
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
@@ -40,7 +41,12 @@ def waiting(state: State, task: Task) -> Waiting:
         tags = f" with the tags {', '.join(kind.requires)}" if kind.requires else ""
         detail = f"no worker{tags} serves the type {kind.type} in the queue {kind.queue}"
         return Waiting("worker", detail)
-    return _for_key(task) or _for_gate(state, kind) or _for_slot(task, groups)
+    return (
+        _for_key(task)
+        or _for_gate(state, kind)
+        or _for_saving(state, task)
+        or _for_slot(task, groups)
+    )
 
 
 def _for_key(task: Task) -> Waiting | None:
@@ -88,6 +94,23 @@ def _why_closed(gate: Gate, share: int, now_ms: int) -> str:
         return f"the task needs {share} units of {subject}, which has only {gate.concurrency}"
     in_use = f"{gate.used} of {gate.concurrency} units of {subject}"
     return f"{in_use} are in use, and the task needs {share}"
+
+
+def _for_saving(state: State, task: Task) -> Waiting | None:
+    """Return the limit whose free units are saved. Name no task: the reader may not see it."""
+    is_suspect = task.run is not None and task.run.is_suspect
+    saving = None if is_suspect else savings.saving_against(state, task)
+    if saving is None:
+        return None
+    what, _, name, tenant = saving.gate.key
+    if what == "limit":
+        reason, subject = f"limit:{name}", f"the limit {name}"
+    else:
+        reason, subject = what, f"the queue {name}"
+    if tenant:
+        subject = f"the share of the tenant {tenant} in {subject}"
+    needs = f" and needs {saving.units} units" if saving.units > 1 else ""
+    return Waiting(reason, f"{subject} is saved for a task that is ahead in line{needs}")
 
 
 def _for_slot(task: Task, groups: list[WorkerGroup]) -> Waiting:

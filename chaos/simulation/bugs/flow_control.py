@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.cluster.state_machine.flow_control import keys, usage
+from quorate.cluster.state_machine.flow_control import keys, savings, usage
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.flow_control.shares import Tenant
 from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
@@ -34,6 +34,11 @@ def _rates_exceeded(stack: ExitStack) -> None:
 )
 def _places_not_given_back(stack: ExitStack) -> None:
     replace(stack, usage, "give", constant(None))
+
+
+@planted("units-not-saved", removes="freed units are saved for the first in line", profile=PROFILE)
+def _units_not_saved(stack: ExitStack) -> None:
+    replace(stack, savings, "saving_against", constant(None))
 
 
 @planted("keys-shared", removes="tasks with the same key run one at a time", profile=PROFILE)

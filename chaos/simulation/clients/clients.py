@@ -39,6 +39,7 @@ DEADLY = "deadly"  # The type of tasks that kill their workers.
 TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
 LIMITS = ("api", "disk")
+DEMANDS = ((), (("api", 1),), (("api", 2),), (("api", 1), ("disk", 2)))  # Units of the limits.
 KEYED = 0.3  # The share of tasks with an idempotency key.
 REPEATED = 0.1  # The share of submissions that repeat an earlier one.
 REPEATS_FROM_MAX = 20
@@ -209,7 +210,7 @@ class Submitter(Client):
             "tenant": roll.choice(TENANTS),
             "key": roll.choice((None, "a", "b")),
             "holds_key": roll.random() < 0.1,
-            "limits": roll.choice(((), ((LIMITS[0], 1),), ((LIMITS[0], 1), (LIMITS[1], 2)))),
+            "limits": roll.choice(DEMANDS),
             "unique": among and Unique(bytes([roll.randint(1, 3)]), among, 500),
         }
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command
@@ -25,6 +26,7 @@ from quorate.cluster.state_machine.flow_control.records import (
     Rate,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Kind, Unique
 
@@ -71,6 +73,10 @@ class FlowPromises:
         self._recent: dict[tuple[str, bytes], int] = {}
         # For each rate limit, the times at which its tasks started.
         self._starts: defaultdict[tuple[str | None, ...], list[int]] = defaultdict(list)
+        # The pending tasks in the order of their arrival, and whether each is still in that place.
+        # A task that a worker has returned may be elsewhere.
+        self._pending: dict[str, bool] = {}
+        self._version = machine.version  # The state machine version before the newest entry.
         self._limits: dict[str, LimitSettings] = {}
         self._queues: dict[str, QueueSettings] = {}
 
@@ -92,6 +98,7 @@ class FlowPromises:
         is_certain = not changes or len(answered) == 1
         for event in events:
             yield from self._happened(event, is_certain=is_certain)
+        self._version = self._machine.version
 
     def _settle(self, command: Command[Any]) -> None:
         if isinstance(command, SetQueue):
@@ -115,6 +122,8 @@ class FlowPromises:
         if submitted is None or event.kind in _NO_CHANGE:
             return
         if event.kind == "leased":
+            if is_certain and self._version >= SAVINGS_FROM:
+                yield from self._check_savings(submitted)
             yield from self._started(submitted, is_certain=is_certain)
         else:
             self._running.pop(submitted.id, None)
@@ -123,6 +132,9 @@ class FlowPromises:
     def _move(self, task: _Submitted, event: Event) -> None:
         """Update the lists after a task changed its status."""
         has_ended = event.kind in _ENDS
+        self._pending.pop(task.id, None)
+        if event.status == "pending" and not has_ended:
+            self._pending[task.id] = event.kind != "released"
         if task.unique is not None:
             unfinished = self._unfinished[task.kind.queue, task.unique.digest]
             if has_ended and task.id in unfinished:
@@ -159,6 +171,30 @@ class FlowPromises:
                     f"{new.id} duplicates a task from {since_ms} ms ago",
                 )
             self._recent[key] = now_ms
+
+    def _check_savings(self, task: _Submitted) -> Iterator[Finding]:
+        """Check that a starting task leaves room for an earlier one that needs several units.
+
+        Only a task that differs in nothing else is certainly ahead in line and able to run.
+        """
+        kind = task.kind
+        if not self._pending[task.id] or self._queues.get(kind.queue, NO_SETTINGS) != NO_SETTINGS:
+            return
+        taken = {share.limit: share.units for share in self._shares(task)}
+        for task_id in takewhile(task.id.__ne__, self._pending):
+            other = self._tasks[task_id]
+            is_ahead = self._pending[task_id] and other.kind.priority >= kind.priority
+            if not is_ahead or other.key or len(other.kind.limits) != 1:
+                continue
+            if _line_of(other.kind) != _line_of(kind):
+                continue
+            for limit, units, concurrency, _ in self._shares(other):
+                is_saved = limit in taken and concurrency is not None and 1 < units <= concurrency
+                if is_saved and self._used(limit) + taken[limit] + units > (concurrency or 0):
+                    yield (
+                        "freed units are saved for the first in line",
+                        f"{task.id} took units of {limit} that {task_id} needs",
+                    )
 
     def _started(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
         now_ms = self._machine.cluster_time_ms
@@ -209,12 +245,30 @@ class FlowPromises:
     def may_start(self, task_id: str) -> bool:
         """Whether a waiting task could certainly start if a worker were free.
 
-        The answer is always False for a task that is subject to a rate limit.
+        The answer is always False for a task that is subject to a rate limit. A task also needs
+        room for each other task with a named limit, because units may be saved for that one.
         """
         task = self._tasks[task_id]
         if task.key is not None and self._lines[task.kind.queue, task.key][0] != task_id:
             return False
         return all(
-            rate is None and (concurrency is None or self._used(limit) + units <= concurrency)
+            rate is None
+            and (
+                concurrency is None
+                or self._used(limit) + units + self._saved_max(limit, task) <= concurrency
+            )
             for limit, units, concurrency, rate in self._shares(task)
         )
+
+    def _saved_max(self, limit: tuple[str | None, ...], task: _Submitted) -> int:
+        """The most units of *limit* that may be saved for a task other than *task*."""
+        if self._version < SAVINGS_FROM:
+            return 0
+        others = [self._tasks[task_id] for task_id in self._pending if task_id != task.id]
+        shares = [share for other in others if other.kind.limits for share in self._shares(other)]
+        return max((share.units for share in shares if share.limit == limit), default=0)
+
+
+def _line_of(kind: Kind) -> tuple[object, ...]:
+    """Tasks that are equal in these fields start in the order of priority and arrival."""
+    return kind.queue, kind.tenant, kind.type, kind.requires

@@ -64,6 +64,7 @@ class Gate:
         "free_from",
         "key",
         "largest",
+        "last_turn",
         "rate",
         "siblings",
         "tenant",
@@ -92,6 +93,8 @@ class Gate:
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
         self.blocked_waiters = 0  # The number of waiters for which this gate is closed.
         self.largest = 1  # The highest number of units that one waiting task has ever needed.
+        # The sort key (`Task.turn`) of the task that started last: see `savings.py`.
+        self.last_turn: int | None = None
         self.timer: tuple[int, GateKey] | None = None  # When the rate limit lets the gate reopen.
         self._interval = self._slack = 0
         self.set(concurrency, rate)
@@ -133,6 +136,11 @@ class Gate:
     def opens_ms(self) -> int:
         """The earliest cluster time at which the rate limit lets another task start."""
         return 0 if self.rate is None else -(-(self.free_from - self._slack) // _STEPS_PER_MS)
+
+    def reopens_ms(self, share: int, now_ms: int) -> int:
+        """What `opens_ms` would return if a task that needs *share* units started now."""
+        free_from = max(self.free_from, now_ms * _STEPS_PER_MS) + share * self._interval
+        return 0 if self.rate is None else -(-(free_from - self._slack) // _STEPS_PER_MS)
 
     def idle_from_ms(self) -> int:
         """The cluster time at which earlier task starts stop counting against the rate limit."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
+from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.scheduling.sub_queues import Head, QueuePartition
 from quorate.cluster.state_machine.state import State
@@ -24,6 +25,8 @@ def take(state: State, task: Task) -> None:
         return
     flow = state.flow
     for gate, share in flow.gates_of(kind):
+        if state.machine_version >= SAVINGS_FROM:
+            gate.last_turn = task.turn
         if gate.take(share, flow.now_ms):
             reopen(state, gate)
 

@@ -186,14 +186,16 @@ def _nodes(state: State) -> Iterator[str]:
 def _matched(state: State) -> Iterator[str]:
     """A pending task waits only if a limit blocks it or no suitable worker has a free slot.
 
-    This does not apply to paused queues, or after a scheduler pass that stopped early.
+    This does not apply to paused queues, to tasks that yield to a saving, or after a scheduler pass
+    that stopped early.
     """
     if state.groups.fresh:
         return
     for partition in state.ready.partitions.values():
         for sub_queue in partition.every():
             worker = least_loaded(sub_queue)
-            if worker is not None and sub_queue.best() is not None:
+            is_leasable = sub_queue.best() is not None and sub_queue not in state.groups.yielded
+            if worker is not None and is_leasable:
                 name = f"sub-queue {sub_queue.type} of {partition.key}"
                 yield f"{name} waits, but worker {worker.id} has free slots"
 

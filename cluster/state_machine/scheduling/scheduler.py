@@ -14,8 +14,9 @@ from __future__ import annotations
 from heapq import heapify, heappop, heapreplace
 from typing import Final
 
+from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
+from quorate.cluster.state_machine.scheduling.sub_queues import Head, SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, by_seat
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
@@ -37,23 +38,40 @@ def match(state: State) -> None:
     out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
     """
     fresh = state.groups.fresh
+    if state.groups.yielded:
+        fresh.update(state.groups.yielded)
+        state.groups.yielded.clear()
     token_max = state.newest_token + LEASES_MAX
     while fresh:
+        token, units_left = state.newest_token, state.units_left
+        hidden: list[Head] = []
         sources = _sources(fresh)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
         fresh.clear()
         if len(sources) == 1:
             (source,) = sources
-            while (sub_queue := source.best()) is not None and _serve(state, sub_queue, token_max):
+            while (best := source.best()) is not None and _serve(state, best, token_max, hidden):
                 pass
         else:
-            _serve_all(state, sources, token_max)
+            _serve_all(state, sources, token_max, hidden)
+        if hidden:
+            # A task that started or expired may have ended a saving.
+            is_changed = token != state.newest_token or units_left != state.units_left
+            _show_again(hidden, fresh if is_changed else state.groups.yielded)
         if not state.units_left or state.newest_token >= token_max:
             added = list(fresh)
             fresh.clear()
             fresh.update(dict.fromkeys(sources + added))
             return
+
+
+def _show_again(hidden: list[Head], to_check: dict[SubQueue | WorkerGroup, None]) -> None:
+    """Show the task lists that have yielded, and add their sub-queues to *to_check*."""
+    for head in hidden:
+        head.is_yielding = False
+        head.refresh()
+        to_check[head.offered_in()] = None
 
 
 def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
@@ -72,7 +90,9 @@ def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | Worke
     return sources
 
 
-def _serve_all(state: State, sources: list[SubQueue | WorkerGroup], token_max: int) -> None:
+def _serve_all(
+    state: State, sources: list[SubQueue | WorkerGroup], token_max: int, hidden: list[Head]
+) -> None:
     """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key."""
     sub_queues = [source.best() for source in sources]
     turns = [
@@ -85,12 +105,15 @@ def _serve_all(state: State, sources: list[SubQueue | WorkerGroup], token_max: i
         if sub_queue is not None and sub_queue.turn != turn:
             # The heap entry is stale: its task was already leased through another of the *sources*.
             heapreplace(turns, (sub_queue.turn, at))
-        elif sub_queue is None or not _serve(state, sub_queue, token_max):
+        elif sub_queue is None or not _serve(state, sub_queue, token_max, hidden):
             heappop(turns)
 
 
-def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
-    """Lease the sub-queue's first task, or end it if it has expired; False if it must wait."""
+def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: list[Head]) -> bool:
+    """Lease the sub-queue's first task, or end it if it has expired; False if it must wait.
+
+    If the task's units are saved for another task, its list is hidden and added to *hidden*.
+    """
     worker = least_loaded(sub_queue)
     if worker is None or state.newest_token == token_max:
         return False
@@ -100,12 +123,26 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int) -> bool:
     if run is not None and run.unstarted_by:
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
     if task.expires_at_ms is None or not transitions.is_expired(state, task):
-        leases.grant(state, task, worker)
+        if not (task.kind.has_gates and _yields(state, task, sub_queue, hidden)):
+            leases.grant(state, task, worker)
         return True
     if not state.units_left:
         return False
     state.units_left -= 1
     transitions.expire(state, task)
+    return True
+
+
+def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: list[Head]) -> bool:
+    """If units that *task* needs are saved, hide it and the tasks behind it that need them too."""
+    saving = savings.saving_against(state, task)
+    if saving is None:
+        return False
+    head = sub_queue if saving.gate.siblings is None else task.kind.head
+    assert head is not None, "a pending task must have a sub-queue or lane"
+    head.is_yielding = True
+    head.refresh()
+    hidden.append(head)
     return True
 
 

@@ -34,7 +34,7 @@ by_order = attrgetter("order")
 class Head(Waiter):
     """The base class of sub-queues and lanes: a sorted list of one tenant's pending tasks."""
 
-    __slots__ = ("home", "order", "share", "tasks", "tenant", "turn")
+    __slots__ = ("home", "is_yielding", "order", "share", "tasks", "tenant", "turn")
 
     def __init__(self, home: Queue, tenant: str | None) -> None:
         super().__init__()
@@ -48,11 +48,14 @@ class Head(Waiter):
         # The key by which this list is sorted among the other lists. It equals `turn`, plus the
         # tenant's rank if the queue is shared fairly between tenants.
         self.order = 0
+        # Whether the tasks are hidden for the current scheduler pass, because the units that they
+        # need are saved for another task (`flow_control/savings.py`).
+        self.is_yielding = False
 
     def next_turn(self) -> int | None:
         """The sort key (`turn`) of the first task, or None if no task may be leased."""
         first = self.tasks.first
-        return None if first is None or self.closed_gates else first.turn
+        return None if first is None or self.closed_gates or self.is_yielding else first.turn
 
     @abstractmethod
     def offered_in(self) -> SubQueue:
@@ -155,7 +158,7 @@ class LimitedSubQueue(SubQueue):
 
     def next_turn(self) -> int | None:
         lane = self.heads.first
-        return None if lane is None or self.closed_gates else lane.turn
+        return None if lane is None or self.closed_gates or self.is_yielding else lane.turn
 
     def order_of(self, turn: int) -> int:
         lane = self.heads.first
@@ -260,7 +263,12 @@ def next_of(found: list[SubQueue]) -> SubQueue:
 
 
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
-    home = sub_queue.home
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
+    return weighted_order(task)
+
+
+def weighted_order(task: Task) -> tuple[int, int, int]:
+    """The sort key of a pending task among the tasks of other queues, if queues have weights."""
+    home = task.kind.home
     return -task.kind.priority, max(home.served, home.turns.clock), task.turn

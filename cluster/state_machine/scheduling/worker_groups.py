@@ -89,7 +89,16 @@ class WorkerGroup:
 class WorkerGroups:
     """All worker groups. Each active worker belongs to exactly one of them."""
 
-    __slots__ = ("by_profile", "by_queue", "fresh", "nodes", "of_worker", "reporting", "reserved")
+    __slots__ = (
+        "by_profile",
+        "by_queue",
+        "fresh",
+        "nodes",
+        "of_worker",
+        "reporting",
+        "reserved",
+        "yielded",
+    )
 
     def __init__(self) -> None:
         self.by_profile: dict[Profile, WorkerGroup] = {}
@@ -102,6 +111,9 @@ class WorkerGroups:
         # The sub-queues that gained tasks and the worker groups that gained free slots since the
         # last scheduler pass.
         self.fresh: dict[SubQueue | WorkerGroup, None] = {}
+        # The sub-queues with a task that could have started in the last scheduler pass, if its
+        # units had not been saved for another task. Every pass checks them again.
+        self.yielded: dict[SubQueue | WorkerGroup, None] = {}
         # The workers that prefetch tasks and have reported an outcome in this log entry, by number.
         self.reporting: dict[int, Worker] = {}
 

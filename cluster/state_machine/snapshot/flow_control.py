@@ -108,6 +108,30 @@ def load_tenant_rates(state: State, namespace: str, *rows: Row) -> None:
         state.flow.settle(gate)
 
 
+def last_turns(state: State) -> Iterator[Row]:
+    """For each gate, the sort key of the task that started last."""
+    groups = [limit.gates for limit in state.flow.listing]
+    for space in state.spaces.values():
+        for queue in space.queues:
+            groups += [{} if queue.gate is None else {None: queue.gate}, queue.tenant_gates or {}]
+    for gates in groups:
+        for _, gate in sorted(gates.items(), key=_by_tenant):
+            if gate.last_turn is not None:
+                yield gate.key, gate.last_turn
+
+
+def load_last_turns(state: State, *rows: Row) -> None:
+    """Load what `last_turns` yielded. Tasks must be loaded first: they keep tenants' gates."""
+    for (scope, namespace, name, tenant), turn in rows:
+        if scope == "limit":
+            gate = state.flow.by_key[namespace, name].gate(tenant or None)
+        else:
+            queue = state.spaces[namespace].queues.by_name[name]
+            shared = queue.gate if scope == "queue" else None
+            gate = shared or tenant_gate(namespace, queue, tenant or None)
+        gate.last_turn = turn
+
+
 def load_submissions(state: State, *rows: Row) -> None:
     """Load the recent submissions of unique tasks."""
     for key, *values in rows:

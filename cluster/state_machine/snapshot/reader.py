@@ -88,7 +88,9 @@ class Loader:
             "limits": partial(flow_control.load_limits, self._machine.state),
             "limit_rates": partial(flow_control.load_limit_rates, self._machine.state),
             "submissions": partial(flow_control.load_submissions, self._machine.state),
-            "fresh": self._sources,
+            "last_turns": partial(flow_control.load_last_turns, self._machine.state),
+            "yielded": partial(self._sources, self._machine.state.groups.yielded),
+            "fresh": partial(self._sources, self._fresh),
             "end": self._end,
         }
 
@@ -250,9 +252,11 @@ class Loader:
             schedule = Schedule(namespace, name, Definition.of_plain(definition), *rest)
             self._machine.state.schedules.add(schedule)
 
-    def _sources(self, *sources: tuple[Any, ...] | None) -> None:
+    def _sources(
+        self, into: dict[SubQueue | WorkerGroup, None], *sources: tuple[Any, ...] | None
+    ) -> None:
         for source in sources:
-            self._fresh[self._found(source)] = None
+            into[self._found(source)] = None
 
     def _found(self, source: tuple[Any, ...] | None) -> SubQueue | WorkerGroup:
         state = self._machine.state

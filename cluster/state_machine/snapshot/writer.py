@@ -69,6 +69,8 @@ def _contents(machine: StateMachine) -> Iterator[tuple[Any, ...]]:
         yield "operations", *map(attrgetter(*form.fields[Operation]), operations)
     yield from _rows("keys", state.keys)
     yield from _rows("submissions", state.unique_tasks)
+    yield from _rows("last_turns", flow_control.last_turns(state))
+    yield from _rows("yielded", map(_source, state.groups.yielded))
     for sources in _batches(state.groups.fresh):
         yield "fresh", *map(_source, sources)
     yield ("end",)

@@ -5,15 +5,16 @@ import pytest
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.conftest import Driver
 
 
 class FlowDriver(Driver):
     """Sets limits, and copies the machine through a snapshot when asked."""
 
-    def __init__(self):
+    def __init__(self, version=NEWEST_VERSION):
         super().__init__()
-        self.do(RaiseVersion(3))
+        self.do(RaiseVersion(version))
 
     def limit(self, name, **settings):
         return self.do(SetLimit(name, LimitSettings(**settings)))

@@ -54,8 +54,8 @@ def test_a_task_can_take_several_places_of_several_limits(driver):
     driver.limit("api", concurrency=3)
     driver.limit("disk", concurrency=1)
     driver.submit("big", limits=(("api", 2), ("disk", 1)))
-    driver.submit("bigger", limits=(("api", 2),))
     driver.submit("small", limits=API)
+    driver.submit("bigger", limits=(("api", 2),))
     driver.submit("disk", limits=(("disk", 1),))
     driver.worker(slots=9)
 

@@ -90,6 +90,7 @@ class History:
             (6, 2, 8 if running else 0, 2, 2, 4, 1),
         )[0]()
         self.nobody_waits_in_vain()
+        self.savings_do_not_deadlock()
 
     def submit(self):
         for _ in range(self.rng.randint(1, 4)):
@@ -183,6 +184,12 @@ class History:
     def copy(self):
         self.driver.machine = copy_of(self.driver.machine)
         self.driver.judge.follow(self.driver.machine)
+
+    def savings_do_not_deadlock(self):
+        """Units are saved only while a task runs or a rate recovers."""
+        state = self.driver.machine.state
+        if state.groups.yielded and not state.ready.suspects:
+            assert self.driver.running() or state.flow.timers.first is not None
 
     def nobody_waits_in_vain(self):
         state = self.driver.machine.state

@@ -1,0 +1,168 @@
+"""Saves the free units of a limit for a task that is ahead in line but cannot start yet.
+
+Otherwise, tasks that need little would starve a task that needs several units of a limit, or
+several limits at the same moment. So a task does not start if that would delay a task ahead of it,
+the *saver*. Nothing is allocated: the scheduler asks `saving_against` before each lease. So savers
+cannot deadlock: when no task runs, every limit has room, and one of them starts.
+
+Saved units are idle, so they are saved only where a task could starve:
+
+- The saver must be able to run: its queue is not paused, a worker serves it, and it fits into its
+  limits. Unless it needs several units, such a worker must also have a free slot.
+- Each other limit that blocks the saver must have been taken last by a task behind it. A task that
+  merely waits for its turn at one limit saves nothing at the others.
+- A start that a rate allows is lost if nobody uses it. So a rate is saved only when the saver has
+  room in all its limits, and only if the rate would not recover until the saver can start.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.flow_control.gates import Gate
+from quorate.cluster.state_machine.flow_control.limit_registry import Gates
+from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.scheduling.sub_queues import (
+    Head,
+    LimitedSubQueue,
+    QueuePartition,
+    SubQueue,
+    weighted_order,
+)
+from quorate.cluster.state_machine.state import State
+
+SAVINGS_FROM: Final = 4  # The first state machine version that saves units.
+
+
+class Saving(NamedTuple):
+    """A gate that is saved, and how many of its units the saver needs."""
+
+    gate: Gate
+    units: int
+
+
+def saving_against(state: State, task: Task) -> Saving | None:
+    """The saving that keeps *task* from starting; None if it may start.
+
+    *task* must wait in a sub-queue, and all its gates must admit it.
+    """
+    if state.machine_version < SAVINGS_FROM:
+        return None
+    for gate, share in state.flow.gates_of(task.kind):
+        units = 0
+        if gate.rate is not None or not gate.has_room(share + gate.largest):
+            for head in _first_lines(gate):
+                units = max(units, _saved_by_waiting(state, head, task, gate, share))
+        for suspects in state.ready.suspects:
+            units = max(units, _saved_by_suspect(state, suspects, gate, share))
+        if units:
+            return Saving(gate, units)
+    return None
+
+
+def _first_lines(gate: Gate) -> list[Head]:
+    """The task lists whose first task waits for *gate* and may be a saver."""
+    found: list[Head] = []
+    limited: list[LimitedSubQueue] = []
+    for waiter in gate.waiters:
+        if isinstance(waiter, LimitedSubQueue):
+            limited.append(waiter)
+        elif isinstance(waiter, QueuePartition):
+            for by_limits in waiter.limited.values():
+                limited.extend(by_limits.values())
+        else:
+            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have gates"
+            found.append(waiter)
+    for sub_queue in limited:
+        lane = sub_queue.heads.first
+        if lane is not None:
+            found.append(lane)
+    return found
+
+
+def _saved_by_waiting(state: State, head: Head, task: Task, gate: Gate, share: int) -> int:
+    """How many units of *gate* the first task of *head* needs; 0 if *task* may pass it."""
+    saver = head.tasks.first
+    assert saver is not None, "a task list must have a task"
+    # Without a named limit, a task needs nothing that its competitors do not need as well.
+    if not saver.kind.limits or not _is_ahead(saver, task):
+        return 0
+    sub_queue = head.offered_in()
+    has_slot = _has_worker(sub_queue, with_slot=True)
+    # These counts are what the scheduler sees. A gate that has room may not be reopened yet.
+    is_blocked = head.closed_gates + sub_queue.closed_gates + sub_queue.partition.closed_gates > 0
+    # If both can start, the scheduler's choice stands unless the saver needs more. This keeps the
+    # saving from being lost when the two have different workers, and cannot form a cycle.
+    if has_slot and not is_blocked and _demand(saver) <= _demand(task):
+        return 0
+    gates = state.flow.gates_of(saver.kind)
+    units = _units_of(gates, gate)
+    if not _may_save(state, saver, sub_queue, gate):
+        return 0
+    if not gate.has_room(share + units):
+        return units if has_slot or units > 1 else 0
+    return units if has_slot and _is_rate_needed(state, gates, gate, share) else 0
+
+
+def _saved_by_suspect(state: State, suspects: SubQueue, gate: Gate, share: int) -> int:
+    """Like `_saved_by_waiting`, for a task whose worker was lost. It is ahead of all others."""
+    saver = suspects.tasks.first
+    assert saver is not None, "a sub-queue must have a task"
+    units = _units_of(state.flow.gates_of(saver.kind), gate)
+    is_delayed = units > 1 and not gate.has_room(share + units)
+    return units if is_delayed and _may_save(state, saver, suspects, gate) else 0
+
+
+def _is_ahead(one: Task, other: Task) -> bool:
+    """Whether the scheduler would lease *one* before *other* if both could start."""
+    if one.kind.home is other.kind.home:
+        return _order(one) < _order(other)
+    if one.kind.home.turns.weighted:
+        return weighted_order(one) < weighted_order(other)
+    return one.turn < other.turn
+
+
+def _order(task: Task) -> int:
+    head = task.kind.head
+    assert head is not None, "a pending task must have a sub-queue or lane"
+    return head.order_of(task.turn)
+
+
+def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Gate) -> bool:
+    """Whether *saver* can run, and only tasks behind it keep it from gates other than *saved*."""
+    for gate, units in state.flow.gates_of(saver.kind):
+        if gate.concurrency is not None and units > gate.concurrency:
+            return False
+        is_overtaken = gate.last_turn is not None and gate.last_turn > saver.turn
+        if not (gate is saved or is_overtaken or gate.admits(units, state.flow.now_ms)):
+            return False
+    return not sub_queue.partition.is_paused and _has_worker(sub_queue, with_slot=False)
+
+
+def _is_rate_needed(state: State, gates: Gates, taken: Gate, share: int) -> bool:
+    """Whether a task with these *gates* would start later if another took *share* of *taken*."""
+    now_ms = starts_ms = state.flow.now_ms
+    for gate, units in gates:
+        if not gate.has_room(units):
+            return False
+        starts_ms = max(starts_ms, gate.opens_ms())
+    return taken.reopens_ms(share, now_ms) > starts_ms
+
+
+def _has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
+    for group in sub_queue.partition.groups:
+        is_serving = group.serves(sub_queue.type) and not group.node.is_suspended
+        if is_serving and (not with_slot or group.available.first is not None):
+            return True
+    return False
+
+
+def _demand(task: Task) -> int:
+    return sum([units for _, units in task.kind.limits])
+
+
+def _units_of(gates: Gates, wanted: Gate) -> int:
+    for gate, units in gates:
+        if gate is wanted:
+            return units
+    return 0
