@@ -78,6 +78,13 @@ def _schedules_overlap(stack: ExitStack) -> None:
     replace(stack, due_moments, "_take", lambda _original: due_moments._submit)
 
 
+@planted(
+    "missed-moments-skipped", removes="missed due times do not skip each other", profile=PROFILE
+)
+def _missed_moments_skipped(stack: ExitStack) -> None:
+    replace(stack, due_moments, "_has_backlog", constant(False))
+
+
 @planted("schedules-unplanned", removes="the leader computes the next due times", profile=PROFILE)
 def _schedules_unplanned(stack: ExitStack) -> None:
     replace(stack, SchedulePlanner, "look", constant(None))

@@ -201,8 +201,10 @@ class Submitter(Client):
         )
 
     def _flow_control(self) -> dict[str, Any]:
-        """Return random flow control options for a task. Often only the tenant is chosen."""
+        """Return random flow control options for a task. Often only one is chosen."""
         roll = self.dice
+        if roll.random() < 0.3:
+            return {"limits": roll.choice(DEMANDS[1:3])}
         if roll.random() < 0.4:
             return {"tenant": roll.choice(TENANTS)}
         among = roll.choice((None, None, *UniqueAmong))

@@ -6,7 +6,7 @@ From the state machine it reads only the clocks, each task's due time, and wheth
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.due_moments import FULL_PAUSE_MS
+from quorate.cluster.state_machine.schedules.due_moments import BACKLOG_FROM, FULL_PAUSE_MS
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
@@ -40,6 +40,9 @@ class _Followed:
     done: int = 0  # How many due times produced a task, or were counted as missed or skipped.
     is_in_order: bool = True  # Whether the due times must be handled in chronological order.
     is_paused: bool = False
+    newest: int = 0  # The number of the latest due time that produced a task.
+    # Whether missed due times may wait for each other, while later ones are already skipped.
+    had_backlog: bool = False
 
     @property
     def every_ms(self) -> int:
@@ -57,6 +60,7 @@ class SchedulePromises:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
+        self._version = machine.version  # The state machine version before the newest entry.
         self._followed: dict[str, _Followed] = {}  # By name.
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
@@ -78,18 +82,32 @@ class SchedulePromises:
             if isinstance(command, RunSchedule) and isinstance(reply, SubmittedTask)
         }
         self._hear(command for command, _ in answered)
+        skips: Counter[str] = Counter()
         for event in events:
             if event.schedule is None:
                 continue
             if event.kind == "schedule_changed":
                 self._changed(event.schedule, put.popleft())
+                skips.pop(event.schedule, None)
             elif event.task_id is None:
                 self._happened(event, event.schedule)
+                if event.kind == "schedule_skipped" and self._has_backlog(event.schedule):
+                    skips[event.schedule] += 1
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
                     yield from self._submitted(event.schedule, event.task_id)
                 self._move(event, event.schedule, event.task_id)
+        for name, count in skips.items():
+            # Two due times in one entry were both overdue.
+            if count > 1 and self._version >= BACKLOG_FROM:
+                yield "missed due times do not skip each other", f"{name} skipped {count} at once"
+        self._version = self._machine.version
         yield from self._late()
+
+    def _has_backlog(self, name: str) -> bool:
+        """Whether the schedule runs missed due times one after the other."""
+        definition = self._followed[name].definition
+        return definition.catch_up is CatchUp.ALL and definition.overlap is not Overlap.ALLOW
 
     def _hear(self, commands: Iterable[Command[Any]]) -> None:
         """Note the commands that affect all schedules."""
@@ -112,6 +130,7 @@ class SchedulePromises:
             self._followed[name] = known
         known.definition = definition
         known.heard_ms = cluster_ms
+        known.had_backlog |= self._has_backlog(name)
         known.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
     def _happened(self, event: Event, name: str) -> None:
@@ -153,7 +172,11 @@ class SchedulePromises:
         if definition.overlap is not Overlap.ALLOW and self._open[name]:
             yield "tasks of a schedule do not overlap", f"{name} overlapped {self._open[name]}"
         number = followed.number_of(task.run_at_ms)
-        if followed.is_in_order and number != followed.done:
+        is_next = number == followed.done
+        if followed.had_backlog and self._machine.version >= BACKLOG_FROM:
+            is_next = number > followed.newest
+        followed.newest = number
+        if followed.is_in_order and not is_next:
             yield (
                 "each due time of a schedule has one task, or is counted as missed or skipped",
                 f"{name} submitted a task for due time number {number}, expected {followed.done}",
@@ -171,6 +194,8 @@ class SchedulePromises:
         for name, followed in self._followed.items():
             if self._is_queue_full(followed.definition):
                 followed.heard_ms = now_ms + FULL_PAUSE_MS  # The schedule must wait, and try again.
+            elif self._open[name] and self._has_backlog(name):
+                followed.heard_ms = now_ms  # Due times join the backlog without an event.
             due_ms = followed.heard_ms + 3 * followed.every_ms + followed.definition.jitter_ms
             if not followed.is_paused and now_ms > due_ms + SLACK_MS:
                 yield "schedules run on time", f"{name} did nothing for {now_ms - due_ms} ms"

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.records import Schedule
+from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
 from quorate.cluster.state_machine.state import State
 
 SCHEDULES_FROM = 3  # The first state machine version with schedules.
@@ -66,9 +66,11 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         schedules.add(schedule)
     elif is_retimed:
         # Drop any postponed run, because it was due under the old timing.
-        schedule.queued_ms = None
+        schedule.queued_ms, schedule.backlog = None, ()
         schedules.begin_anew(schedule, now_ms)
     else:
+        if definition.catch_up is not CatchUp.ALL:
+            due_moments.drop_backlog(state, schedule)
         schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
     _happened(state, "schedule_changed", schedule)
     return ScheduleChanged(schedule.name, is_new=known is None)

@@ -43,6 +43,7 @@ CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
 )
 # Handling an occurrence is slow, so it costs this many units of a log entry's work budget.
 UNITS = 8
+BACKLOG_FROM = 4  # The first state machine version in which a schedule has a backlog.
 
 
 def plan(state: State, command: PlanSchedules) -> Noted:
@@ -74,11 +75,14 @@ def take_due(state: State) -> bool:
     if schedule is None or due_ms(by_timer(schedule)) > now_ms:
         return False
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
-    if schedule.queued_ms is not None and schedule.key not in state.schedules.open_tasks:
-        if _submit(state, schedule, schedule.queued_ms, now_ms):
-            schedule.queued_ms = None
-    else:
+    postponed_ms = schedule.postponed_ms
+    if postponed_ms is None or schedule.key in state.schedules.open_tasks:
         _take_next(state, schedule, now_ms)
+    elif _submit(state, schedule, postponed_ms, now_ms):
+        if postponed_ms == schedule.queued_ms:
+            schedule.queued_ms = None
+        else:
+            schedule.backlog = schedule.backlog[1:]
     state.schedules.refresh(schedule)
     return True
 
@@ -89,11 +93,22 @@ def next_ms(state: State) -> int | None:
     return None if schedule is None else due_ms(by_timer(schedule)) - state.calendar_offset_ms
 
 
+def drop_backlog(state: State, schedule: Schedule, *, keep: int = 0) -> None:
+    """Count the occurrences in the backlog as missed, except for the *keep* most recent ones."""
+    count = len(schedule.backlog) - keep
+    if count > 0:
+        schedule.backlog = schedule.backlog[count:]
+        _miss(state, schedule, count)
+
+
 def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     """Drop the occurrences that are too late to run, or else handle the next occurrence."""
     moments = schedule.moments
     late = bisect_left(moments, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
-    if late == len(moments) and not schedule.is_last_known:
+    has_backlog = _has_backlog(state, schedule)
+    # Occurrences that are due together would skip each other, even if they are not late yet.
+    overdue = bisect_right(moments, now_ms) if has_backlog else late
+    if overdue == len(moments) and not schedule.is_last_known:
         # All known occurrences are overdue. Wait for the leader to compute the following ones,
         # because they may be overdue too.
         schedule.is_behind = True
@@ -102,8 +117,19 @@ def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     if missed > 0:
         _miss(state, schedule, missed)
         _drop_moments(schedule, missed)
+    elif has_backlog and (late or overdue > 1):
+        schedule.backlog += moments[:overdue]
+        _drop_moments(schedule, overdue)
+        drop_backlog(state, schedule, keep=max(overdue, CAUGHT_UP_MAX[CatchUp.ALL]))
     elif _take(state, schedule, moments[0], now_ms):
         _drop_moments(schedule, 1)
+
+
+def _has_backlog(state: State, schedule: Schedule) -> bool:
+    """Whether missed occurrences run one after the other, instead of being subject to `overlap`."""
+    definition = schedule.definition
+    is_serial = definition.catch_up is CatchUp.ALL and definition.overlap is not Overlap.ALLOW
+    return is_serial and state.machine_version >= BACKLOG_FROM
 
 
 def _late_runs(schedule: Schedule, late: int, now_ms: int) -> int:

@@ -46,6 +46,7 @@ class ScheduleView(NamedTuple):
     submitted: int
     missed: int
     skipped: int
+    backlog: int  # How many missed occurrences still wait to run.
 
 
 class SchedulePage(NamedTuple):
@@ -196,6 +197,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
         submitted=schedule.submitted,
         missed=schedule.missed,
         skipped=schedule.skipped,
+        backlog=len(schedule.backlog),
     )
 
 

@@ -113,6 +113,8 @@ class Schedule:
     submitted: int = 0  # How many tasks the schedule has submitted.
     missed: int = 0  # Occurrences that passed during an outage or a pause.
     skipped: int = 0  # Occurrences that were skipped because an earlier task had not ended.
+    # Missed occurrences that run one after the other because of `CatchUp.ALL`, oldest first.
+    backlog: tuple[int, ...] = ()
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
 
@@ -120,6 +122,13 @@ class Schedule:
     def key(self) -> ScheduleKey:
         """The key under which the schedule is stored."""
         return self.namespace, self.name
+
+    @property
+    def postponed_ms(self) -> int | None:
+        """The oldest occurrence that waits until the schedule's earlier tasks have ended."""
+        if self.backlog and (self.queued_ms is None or self.backlog[0] < self.queued_ms):
+            return self.backlog[0]
+        return self.queued_ms
 
     @property
     def needs_moments(self) -> bool:
@@ -239,7 +248,7 @@ class Schedules:
         """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:
             return None
-        if schedule.queued_ms is not None and schedule.key not in self.open_tasks:
+        if schedule.postponed_ms is not None and schedule.key not in self.open_tasks:
             return due_key(schedule.held_until_ms, schedule.number)
         if schedule.is_behind or not schedule.moments:
             return None
@@ -264,7 +273,7 @@ class Schedules:
     def _refresh_queued(self, key: ScheduleKey) -> None:
         """Update the timer of a schedule that waits until its earlier tasks have ended."""
         schedule = self.by_key.get(key)
-        if schedule is not None and schedule.queued_ms is not None:
+        if schedule is not None and schedule.postponed_ms is not None:
             self.refresh(schedule)
 
     def _untie(self, schedule: Schedule) -> None:

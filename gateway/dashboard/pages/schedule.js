@@ -16,8 +16,8 @@ export const schedule = {
 	load: ({ path }) => read(`schedules/${part(path[1])}`),
 
 	view(one) {
-		const { name, paused, note, next, queued, last, submitted, missed, skipped, ...definition } =
-			one;
+		const { name, paused, note, next, queued, backlog, last, ...others } = one;
+		const { submitted, missed, skipped, ...definition } = others;
 		const why = reasons(one).filter(Boolean);
 		return [
 			h("p.crumbs", link(["schedules"], "Schedules")),
@@ -42,7 +42,7 @@ export const schedule = {
 };
 
 function reasons(one) {
-	const { paused, note, next, queued, last, overlap, missed, skipped } = one;
+	const { paused, note, next, queued, backlog, last, overlap, missed, skipped } = one;
 	return [
 		paused &&
 			`It is paused${note ? ` (${brief(note, 300)})` : ""}. It submits no tasks until you resume it.`,
@@ -50,6 +50,8 @@ function reasons(one) {
 		since(next[0]) > one.jitter + LATE_SECONDS &&
 			"It is due, but gets no task: there is no leader, or the memory for tasks is full.",
 		queued && ["The task of ", moment(queued, one), " waits until the last one has ended."],
+		backlog > 0 &&
+			`It is catching up on ${counted(backlog, "missed due time")}, one after the other.`,
 		last &&
 			OPEN.includes(last.status) && [
 				link(["tasks", last.task_id], "The last task"),

@@ -61,13 +61,19 @@ def new_task(rng, number):
 
 
 class JudgedDriver(FlowDriver):
-    """A driver that passes each entry to the simulation's checks."""
+    """A driver that passes each entry to the simulation's checks.
 
-    judge = None
+    After a copy has replaced the state machine, the original must give the same results.
+    """
+
+    judge = original = None
 
     def entry(self, *commands):
         self.judge = self.judge or FlowPromises(self.machine)
         applied = super().entry(*commands)
+        if self.original is not None:
+            times = {"cluster_time_ms": self.cluster_ms, "wall_time_ms": self.wall_ms}
+            assert self.original.apply_entry(commands, index=self.index, term=1, **times) == applied
         answered = list(zip(commands, applied.replies, strict=True))
         assert list(self.judge.after(answered, applied.events)) == []
         return applied
@@ -182,6 +188,7 @@ class History:
         self.driver.after(self.rng.choice((0, 100, 333, 1_000, 6_000)))
 
     def copy(self):
+        self.driver.original = self.driver.original or self.driver.machine
         self.driver.machine = copy_of(self.driver.machine)
         self.driver.judge.follow(self.driver.machine)
 
