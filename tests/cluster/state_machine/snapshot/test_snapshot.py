@@ -75,7 +75,8 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }
     assert set(Tally.__slots__) == set(TALLY)
     assert set(WorkerGroups.__slots__) == {
-        *("fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved")
+        *("fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved"),
+        "yielded",
     }
     assert set(Schedules.__slots__) == {
         *SCHEDULE_COUNTS,
@@ -91,7 +92,10 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *("count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects")
     }
     assert set(Waiter.__slots__) == {"closed_gates", "gates"}
-    assert set(Head.__slots__) == {"home", "order", "share", "tasks", "tenant", "turn"}
+    assert set(Head.__slots__) == {
+        *("home", "order", "share", "tasks", "tenant", "turn"),
+        "is_yielding",  # It is false between scheduler passes.
+    }
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {"heads", "lanes", "limits"}
     assert set(Gate.__slots__) == {
@@ -566,5 +570,5 @@ def test_what_was_never_dumped_is_refused(sections, content):
 
 
 def test_a_dump_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 2"):
+    with pytest.raises(UnknownVersion, match="version 9; this program supports up to 3"):
         load([(0, "header", 9, "something", "else")])
