@@ -99,6 +99,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {"heads", "lanes", "limits"}
     assert set(Gate.__slots__) == {
+        "last_turn",
         *("_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings"),
         *("blocked_waiters", "largest", "tenant", "timer", "used", "waiters"),
     }
