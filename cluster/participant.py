@@ -222,6 +222,12 @@ class Participant:
     def needs_snapshot(self, peer: str) -> None:
         self._snapshots.send(peer)
 
+    def log_damaged(self) -> None:
+        self._snapshots.scrubber.hurry()
+
+    def entries_contradicted(self, first_index: int) -> None:
+        self._snapshots.save_lost_entries(first_index)
+
     def peer_disconnected(self, peer: str) -> None:
         self._snapshots.peer_disconnected(peer)
         self._read_index.peer_disconnected(peer)

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
 from typing import TypeVar
 
+from quorate.cluster.errors import ChangeRefused, MemberUnknown
 from quorate.cluster.participant import Participant
 from quorate.cluster.replication.admission import Traffic
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch
@@ -178,6 +179,24 @@ class Replica(Participant):
         """
         await self._membership_changes.ask("upgrade", timeout_seconds=timeout_seconds)
 
+    def continue_without(self, node_id: str) -> None:
+        """Let nodes whose disks are older copies vote although *node_id* has not reported.
+
+        Tasks that only *node_id* has are lost. This needs no leader, and reaches only the nodes
+        that are connected now. If none of them waits for *node_id*, it does nothing.
+
+        Raises:
+            MemberUnknown: no member has this id.
+            ChangeRefused: the member is running.
+        """
+        disks, members = self._driver.disks, self._engine.configuration.members
+        known = {each for member in members for each in (member.id, *disks.waits_for(member.id))}
+        if node_id not in known:
+            raise MemberUnknown(f"{node_id} is not a member")
+        if node_id == self.node_id or node_id in self._driver.mesh.connections:
+            raise ChangeRefused(f"{node_id} is running, so its tasks need not be given up")
+        disks.continue_without(node_id)
+
     def watch(self, after: Position | From = From.NOW) -> Watch:
         """Return a stream of all events after the given position, in order. Close it after use.
 
@@ -244,7 +263,8 @@ class Replica(Participant):
 
     def usage(self) -> Usage:
         """Return how much memory and disk space this node uses."""
-        return usage(self.machine, self._engine.log, self._storage)
+        damaged = self._snapshots.scrubber.damage_found
+        return usage(self.machine, self._engine.log, self._storage, damaged_files=damaged)
 
     def cluster_now_ms(self) -> int:
         """This node's estimate of the current cluster time, used to compute how old a task is."""

@@ -18,6 +18,7 @@ SNAPSHOT_ENTRIES = 50_000
 TAIL_BYTES = 16 * 1024 * 1024
 TAIL_ENTRIES = 10_000
 UPGRADE_SECONDS = 3_600.0
+SCRUB_SECONDS = 600.0
 ELECTION_SECONDS = 0.5  # Election timeouts are random, from this time to twice as long.
 
 
@@ -50,6 +51,7 @@ class ReplicaSettings:
     # entries gets them from the log, and needs no snapshot.
     tail_bytes: int = TAIL_BYTES
     tail_entries: int = TAIL_ENTRIES
+    scrub_seconds: float = SCRUB_SECONDS  # How often the node checks its files for damage.
     # Limits for commands that are not applied yet: see `replication/admission.py`.
     backlog_commands: int = BACKLOG_COMMANDS
     backlog_bytes: int = BACKLOG_BYTES

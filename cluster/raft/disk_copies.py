@@ -1,9 +1,11 @@
 """Detects that this node's disk is an older copy, and restricts the node until it has caught up.
 
-A disk that was restored from a copy lacks votes and entries that other members rely on. Until the
-node has caught up, it does not stand for election, and it votes as if it still had the log that it
-once held (Raft, §5.4.1). So it rejects candidates that lack the lost entries. No other restriction
-is needed, because the entries that the node acknowledges from now on really are on its disk.
+A disk that was restored from a copy lacks votes and entries that other members rely on. The node
+cannot know how much is missing, because any member may have the only other copy of an entry. So it
+does not vote until every other member has reported, however long that takes. After that, and until
+it has caught up, it does not stand for election, and it votes as if it had the newest reported log
+(Raft, §5.4.1). No other restriction is needed, because the entries that the node acknowledges from
+now on really are on its disk.
 
 Builds on `voters.py`.
 """
@@ -11,6 +13,7 @@ Builds on `voters.py`.
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Iterable
 
 from quorate.cluster.raft.disk_records import NOWHERE, DiskRecord, Held, Position
@@ -19,6 +22,10 @@ from quorate.cluster.raft.voters import Electorate
 
 logger = logging.getLogger(__name__)
 
+# More terms than a missing member is likely to have seen since this disk was copied.
+SKIPPED_TERMS = 100
+_UNKNOWN: Position = (sys.maxsize, 0)  # No log is this new.
+
 
 class Recognizer(Electorate):
     """The part of the engine that compares this node's disk with what other members know of it."""
@@ -26,10 +33,9 @@ class Recognizer(Electorate):
     def __init__(self, settings: EngineSettings) -> None:
         self.memory = settings.memory
         self._led_term = 0  # The newest term in which this node was the leader.
-        # True if another member has recorded a startup of this node that is not recorded on this
-        # disk.
-        self._has_forgotten = False
+        self._is_older_copy = settings.memory.is_in_doubt
         self._ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
+        self._unable: set[str] = set()  # Peers whose version of Quorate sends no reports.
         super().__init__(settings)
         # The term at startup. Any vote in a later term was cast by this process.
         self._first_term = self.term
@@ -44,13 +50,28 @@ class Recognizer(Electorate):
 
     @property
     def is_behind_itself(self) -> bool:
-        """Whether this disk has lost log entries that the node has not recovered yet."""
-        return self.end < self.memory.owed
+        """Whether this disk may have lost log entries that the node has not recovered yet."""
+        return self.end < self.owed
+
+    @property
+    def owed(self) -> Position:
+        """The newest position at which this disk's log may have ended before it was restored."""
+        return _UNKNOWN if self.memory.is_in_doubt else self.memory.owed
+
+    @property
+    def waits_for(self) -> tuple[str, ...]:
+        """The members without which this node will not vote for any of the connected ones."""
+        if self.memory.is_in_doubt:
+            return self._unheard()
+        if not self.is_behind_itself:
+            return ()
+        holders = self._holders()
+        return () if any(self._is_linked_member(peer) for peer in holders) else holders
 
     @property
     def standing(self) -> Position:
         """The (term, index) that a candidate's log must reach to get this node's vote."""
-        return max(self.end, self.memory.owed)
+        return max(self.end, self.owed)
 
     @property
     def is_outdone(self) -> bool:
@@ -61,6 +82,18 @@ class Recognizer(Electorate):
     def _is_linked_member(self, peer: str) -> bool:
         incarnation = self.incarnation_of(peer)
         return incarnation is not None and self.configuration.counts(peer, incarnation)
+
+    def _others(self) -> list[str]:
+        return [member.id for member in self.configuration.members if member.id != self.node_id]
+
+    def _unheard(self) -> tuple[str, ...]:
+        heard = self._ends.keys() | self._unable
+        return tuple(peer for peer in self._others() if peer not in heard)
+
+    def _holders(self) -> tuple[str, ...]:
+        """The members that may have the entries that this disk has lost."""
+        owed = self.memory.owed
+        return tuple(peer for peer in self._others() if self._ends.get(peer, owed) >= owed)
 
     # These methods record what this node knows of other members' disks.
 
@@ -76,7 +109,8 @@ class Recognizer(Electorate):
             # The leader has every committed entry on its disk before it announces the commit.
             self._note(self.leader, certain)
         durable = self._held(self.log.durable_index, self.term) or Held()
-        if NOWHERE < self.memory.owed <= durable.position:
+        self._end_doubt()  # The missing member may have been removed.
+        if NOWHERE < self.owed <= durable.position:
             logger.info("this node has recovered the log entries that its disk had lost")
             self.memory.owe(NOWHERE)
 
@@ -110,19 +144,49 @@ class Recognizer(Electorate):
         *end* is the end of the sender's log. *committed* is the newest entry that the sender knows
         to be committed. *records* is what the sender knows about each node's disk.
         """
-        is_news = teller not in self._ends or not self._has_forgotten
+        is_news = teller not in self._ends or not self._is_older_copy
         self._ends[teller] = end
         for record in records:
             if record.incarnation == self.incarnation:
                 self._compare(teller, record)
             else:
                 self.memory.merge(record)
-        if self._has_forgotten and is_news:
+        if self.memory.is_in_doubt and is_news:
             # It is unknown how many entries this disk has lost, so assume that its log was as new
             # as the newest log that any peer has reported.
             self.memory.owe(max(self.memory.owed, *self._ends.values()))
         self._check_commit(teller, committed)
+        self._end_doubt()
         self._give_up_lost_entries()
+
+    def cannot_tell(self, peer: str) -> None:
+        """Stop waiting for a report from *peer*, whose version of Quorate sends none."""
+        self._unable.add(peer)
+        self._end_doubt()
+
+    def continue_without(self, peer: str) -> None:
+        """On an operator's order, treat *peer* as if it had reported an empty log."""
+        if peer not in self.waits_for:
+            return
+        logger.warning("continuing without %s: tasks that only %s has are lost", peer, peer)
+        self._ends[peer] = NOWHERE
+        if self.leader is None:
+            self.skip_terms()
+        self._end_doubt()
+        self._give_up_lost_entries()
+
+    def skip_terms(self) -> None:
+        """Skip the terms that this disk may have forgotten, and that only a missing member knows.
+
+        If such a term got a second leader, different entries could have the same index and term,
+        and that member could not notice that its log differs (Raft, §5.3).
+        """
+        self.step_down(self.term + SKIPPED_TERMS)
+
+    def _end_doubt(self) -> None:
+        if self.memory.is_in_doubt and not self._unheard():
+            logger.info("this node no longer waits for reports about its disk")
+            self.memory.doubt(is_in_doubt=False)
 
     def _compare(self, teller: str, record: DiskRecord) -> None:
         """Compare this disk with *record*, which is what the peer *teller* knows about it."""
@@ -134,17 +198,18 @@ class Recognizer(Electorate):
                 self.withhold_vote(record.term)
             return
         if not is_continued:
-            self._has_forgotten = True
             self.memory.follow(record)
-        owed = record.held.position
-        if owed > self.standing or not is_continued:
+        if not self._is_older_copy:
             logger.warning(
                 "the data directory is an older copy: according to %s, this node started again or "
-                "stored more log entries after the copy was made. Until this node has caught up, "
-                "it votes only for members that have the entries that are missing here",
+                "stored more log entries after the copy was made. This node does not vote until "
+                "every other member has reported which entries it has",
                 teller,
             )
-        self.memory.owe(max(owed, self.memory.owed))
+            self._is_older_copy = True
+            self.memory.doubt(is_in_doubt=True)
+        if self.memory.is_in_doubt:
+            self.memory.owe(max(record.held.position, self.memory.owed))
         self.withhold_vote(record.term)
 
     def _check_commit(self, teller: str, committed: Held) -> None:
@@ -156,19 +221,18 @@ class Recognizer(Electorate):
             logger.error(
                 "ACKNOWLEDGED TASKS ARE LOST: this node is the leader but lacks entry %d of term "
                 "%d, which %s knows to be committed. Some data directories were restored from "
-                "older copies, and their nodes started while %s was not reachable. Copy all data "
-                "directories now",
-                committed.log_index, committed.log_term, teller, teller,
+                "older copies, and their nodes started while %s was not reachable. The log of %s "
+                "says how to submit the tasks again",
+                committed.log_index, committed.log_term, teller, teller, teller,
             )  # fmt: skip
 
     def _give_up_lost_entries(self) -> None:
         """Stop waiting for lost entries if every other member has reported and none has them."""
-        others = [m.id for m in self.configuration.members if m.id != self.node_id]
-        owed = self.memory.owed
-        if self.is_behind_itself and all(self._ends.get(id_, owed) < owed for id_ in others):
+        if self.is_behind_itself and not self.memory.is_in_doubt and not self._holders():
+            term, index = self.memory.owed
             logger.error(
                 "ACKNOWLEDGED TASKS MAY BE LOST: no member has entry %d of term %d, which this "
-                "disk once held. All data directories are older copies. The cluster continues",
-                owed[1], owed[0],
+                "disk may once have held. The cluster continues with the newest remaining log",
+                index, term,
             )  # fmt: skip
-            self.memory.owe(NOWHERE)
+            self.memory.owe(max((self._ends[peer] for peer in self._others()), default=NOWHERE))

@@ -8,7 +8,8 @@ The wait for reports has a timeout, because a member may be down. All nodes may 
 example after a power failure. If some of their disks are older copies, the slowest node may be the
 only one that still has the newest tasks. So when all nodes start at once, the timeout is longer.
 This longer timeout starts only once a majority has reported, because a minority could not make
-progress anyway.
+progress anyway. After the timeout, a node takes part in Raft. But if a report has shown that its
+disk is an older copy, it still does not vote, and it tells its peers which members it waits for.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 # Nodes that support at least this state machine version understand these reports.
 DISKS_VERSION = 3
+_WAITS_VERSION = 4  # Nodes that support this version understand "waits_for" and "continue_without".
 REMEMBER_SECONDS = 2.0  # How often changed records are saved and sent.
 
 Frame = tuple[PeerConnection, Channel, Any]
@@ -58,7 +60,25 @@ class DiskExchange:
         self._timer: asyncio.TimerHandle | None = None
         self._deadline: asyncio.TimerHandle | None = None  # Ends the wait for reports.
         self._writing: asyncio.Future[None] | None = None
+        self._is_joint_start = True  # Whether every peer that has reported was starting too.
+        self._waits: dict[str, tuple[str, ...]] = {}  # What each node last said that it waits for.
         self.is_waiting = True
+
+    def waits_for(self, node_id: str) -> tuple[str, ...]:
+        """The members without which *node_id* does not vote; empty if it is not connected."""
+        if node_id == self._engine.node_id:
+            return self._engine.waits_for
+        return self._waits.get(node_id, ()) if node_id in self._mesh.connections else ()
+
+    def continue_without(self, member: str) -> None:
+        """Tell this node and all connected nodes to stop waiting for *member*."""
+        self._send_to_all(["continue_without", member], since=_WAITS_VERSION)
+        self._continue_without(member)
+
+    def _continue_without(self, member: str) -> None:
+        self._engine.continue_without(member)
+        self._write()
+        self._announce_waits()
 
     def start(self, *, is_new: bool) -> None:
         """Wait for the peers' reports, unless this disk is new and so cannot have lost data."""
@@ -92,10 +112,15 @@ class DiskExchange:
         """
         assert connection.greeting is not None
         if connection.greeting.machine_version < DISKS_VERSION:
+            self._engine.cannot_tell(connection.peer)
             self._heard(connection.peer, is_starting=False)
             return
         self._engine.remember()
-        connection.write(self._frame())
+        connection.write(pack_frame(Channel.DISKS, self._report()))
+        self._waits.pop(connection.peer, None)
+        waits = self._waits.get(self._engine.node_id)
+        if waits and connection.greeting.machine_version >= _WAITS_VERSION:
+            connection.write(pack_frame(Channel.DISKS, ["waits_for", waits]))
 
     def received(self, connection: PeerConnection, content: Any) -> None:
         """Process a report.
@@ -115,6 +140,10 @@ class DiskExchange:
                 # Save now, so that the record of the peer's latest startup is not lost.
                 self._write()
                 self._heard(connection.peer, is_starting=is_starting)
+            case ["waits_for", list(members)] if all(isinstance(each, str) for each in members):
+                self._waits[connection.peer] = tuple(members)
+            case ["continue_without", str(member)]:
+                self._continue_without(member)
             case ["refused", str(reason)]:
                 self._fail(StorageMismatch(reason))
             case _:
@@ -125,10 +154,26 @@ class DiskExchange:
         self._awaited.discard(peer)
         members = self._engine.configuration.members
         if not is_starting:
+            self._is_joint_start = False
             self._wait_for(self._engine.timing.election_max)
         elif len(members) - len(self._awaited) >= self._engine.configuration.votes_needed:
             self._wait_for(self._engine.timing.joint_start)
         self._start_when_ready()
+        self._announce_waits()
+
+    def _announce_waits(self) -> None:
+        """If the members that this node waits for have changed, log them and tell the peers."""
+        waits = self._engine.waits_for
+        if self.is_waiting or waits == self._waits.get(self._engine.node_id, ()):
+            return
+        self._waits[self._engine.node_id] = waits
+        self._send_to_all(["waits_for", waits], since=_WAITS_VERSION)
+        for member in waits:
+            logger.warning(
+                "this node does not vote until %s is back, which may have the only copy of some "
+                "tasks. If it is gone for good, run: quorate cluster continue-without %s",
+                member, member,
+            )  # fmt: skip
 
     def _wait_for(self, seconds: float) -> None:
         """Limit the wait for missing reports to *seconds* from now."""
@@ -139,14 +184,18 @@ class DiskExchange:
             self._deadline = self._loop.call_at(until, self._give_up)
 
     def _give_up(self) -> None:
-        if self._awaited:
+        if not self._awaited:
+            return
+        if not self._engine.memory.is_in_doubt:
             logger.info(
                 "starting without a report from %s: if this node's disk was restored from an "
                 "older copy, that may go undetected",
                 ", ".join(sorted(self._awaited)),
             )
-            self._awaited.clear()
-            self._start_when_ready()
+            if self._is_joint_start:
+                self._engine.skip_terms()
+        self._awaited.clear()
+        self._start_when_ready()
 
     def _start_when_ready(self) -> None:
         """Start running Raft once all members have reported and the records are durable."""
@@ -157,6 +206,7 @@ class DiskExchange:
             reach("driver.before_taking_part")
             self.is_waiting = False
             self._tell_all()  # This shortens the wait of nodes that are still starting.
+            self._announce_waits()
             early, self._early = self._early, []
             self._begin(
                 [each for each in early if each[0] is self._mesh.connections.get(each[0].peer)]
@@ -165,26 +215,23 @@ class DiskExchange:
     def _on_timer(self) -> None:
         self._timer = self._loop.call_later(REMEMBER_SECONDS, self._on_timer)
         self._engine.remember()
+        self._announce_waits()
         if self._engine.memory.is_changed and self._writing is None:
             self._tell_all()
             self._write()
 
     def _tell_all(self) -> None:
-        frame = self._frame()
+        self._send_to_all(self._report(), since=DISKS_VERSION)
+
+    def _send_to_all(self, content: list[Any], *, since: int) -> None:
+        frame = pack_frame(Channel.DISKS, content)
         for connection in self._mesh.connections.values():
-            if (
-                connection.greeting is not None
-                and connection.greeting.machine_version >= DISKS_VERSION
-            ):
+            if connection.greeting is not None and connection.greeting.machine_version >= since:
                 connection.write(frame)
 
-    def _frame(self) -> bytes:
-        engine = self._engine
-        memory = engine.memory
-        return pack_frame(
-            Channel.DISKS,
-            ["remembered", engine.end, memory.committed, memory.records(), self.is_waiting],
-        )
+    def _report(self) -> list[Any]:
+        engine, memory = self._engine, self._engine.memory
+        return ["remembered", engine.end, memory.committed, memory.records(), self.is_waiting]
 
     def _write(self) -> None:
         """Save the records if they changed, one write at a time."""

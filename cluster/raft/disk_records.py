@@ -10,20 +10,19 @@ disk lacks a startup or an entry that a peer has recorded for it, the disk must 
 
 The records are in a small file, which is written every few seconds and at each start. If the
 changes of the last seconds are lost, an older copy may remain undetected, but nothing else fails.
-Older versions of Quorate ignore the file.
+Quorate 0.1.0 ignores the file.
 """
 
 from __future__ import annotations
 
 import logging
-import zlib
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 import msgpack
 
 from quorate.cluster.errors import WireError
-from quorate.cluster.raft.storage import Storage, write_file
+from quorate.cluster.raft.storage import Storage, body_of, with_checksum, write_file
 
 logger = logging.getLogger(__name__)
 
@@ -88,6 +87,8 @@ class Memory:
         self.tokens: list[str] = []  # The random ids of recent startups, oldest first.
         # If this disk has lost entries, the position at which its log once ended.
         self.owed: Position = NOWHERE
+        # Whether this disk is known to be an older copy, and some member has not reported since.
+        self.is_in_doubt = False
         self.committed = Held()  # The newest entry that is known to be committed.
         self.is_changed = False  # Whether anything has changed since the last `pack`.
         self._records: dict[str, DiskRecord] = {}
@@ -120,9 +121,19 @@ class Memory:
             self.owed = position
             self.is_changed = True
 
+    def doubt(self, *, is_in_doubt: bool) -> None:
+        """Record whether it is still unknown how much this disk has lost."""
+        self.is_in_doubt = is_in_doubt
+        self.is_changed = True
+
+    def forget_committed(self) -> None:
+        """Allow a leader to replace entries that are known to be committed."""
+        self.committed = Held()
+        self.is_changed = True
+
     def note_committed(self, held: Held) -> None:
         """Record that the log is committed up to *held*."""
-        if held > self.committed:
+        if held.position > self.committed.position:
             self.committed = held
             self.is_changed = True
 
@@ -147,8 +158,10 @@ class Memory:
         """Return the content of the file."""
         self.is_changed = False
         own = [self.incarnation, self.start, self.tokens, self.owed, self.committed]
-        body: bytes = msgpack.packb([_VERSION, own, list(self._records.values())])
-        return zlib.crc32(body).to_bytes(4, "little") + body
+        if self.is_in_doubt:
+            # Quorate 0.2.0 rejects a file with this field, and so also treats the disk as a copy.
+            own.append(True)
+        return with_checksum(msgpack.packb([_VERSION, own, list(self._records.values())]))
 
     def unpack(self, content: bytes) -> None:
         """Load what `pack` returned.
@@ -159,18 +172,19 @@ class Memory:
         Raises:
             ValueError: the content is damaged or has another version.
         """
-        body = content[4:]
-        if zlib.crc32(body).to_bytes(4, "little") != content[:4]:
+        body = body_of(content)
+        if body is None:
             raise ValueError("wrong checksum")
         version, own, rows = msgpack.unpackb(body)
         if version != _VERSION:
             raise ValueError(f"unsupported version {version}")
         for record in parse_records(rows):
             self.merge(record)
-        incarnation, start, tokens, owed, committed = own
+        incarnation, start, tokens, owed, committed, *doubt = own
         if incarnation == self.incarnation:
             self.start, self.tokens = start, tokens
             self.owed, self.committed = (owed[0], owed[1]), Held(*committed)
+            self.is_in_doubt = any(doubt)
 
 
 def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
@@ -180,8 +194,7 @@ def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:
     startup.
 
     If the file is missing or damaged, a new one is created. The other members then treat this disk
-    as an older copy. That does little harm: the node is restricted in elections only until it has
-    caught up.
+    as an older copy, so the node does not vote until all of them have reported.
     """
     memory = Memory(*owner)
     if FILE in storage.names():

@@ -53,6 +53,12 @@ class DriverHooks(Protocol):
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
 
+    def log_damaged(self) -> None:
+        """See `EngineHooks`."""
+
+    def entries_contradicted(self, first_index: int) -> None:
+        """See `EngineHooks`."""
+
     def peer_disconnected(self, peer: str) -> None:
         """The connection to *peer* broke; messages in flight are lost."""
 
@@ -123,7 +129,7 @@ class Driver:
             silence_seconds=timing.silence,
         )
         self.engine = self._open_engine(memory, start, random=random)
-        self._disks = DiskExchange(
+        self.disks = DiskExchange(
             self.engine, self.mesh, save=save_memory, begin=self._begin, fail=self.fail
         )
         self.configured(self.engine.configuration)
@@ -148,7 +154,7 @@ class Driver:
             OSError: the address cannot be bound.
         """
         await self.mesh.start()
-        self._disks.start(is_new=self._is_new)
+        self.disks.start(is_new=self._is_new)
         self._on_timer()
 
     async def stop(self) -> None:
@@ -159,7 +165,7 @@ class Driver:
                 timer.cancel()
         if self._writer is not None:
             await asyncio.wait([self._writer])
-        await self._disks.stop()
+        await self.disks.stop()
         await self.mesh.stop()
         self._log.close()
 
@@ -195,7 +201,7 @@ class Driver:
 
     def peer_connected(self, connection: PeerConnection) -> None:
         assert connection.greeting is not None
-        self._disks.peer_connected(connection)  # The disk records must be the first message.
+        self.disks.peer_connected(connection)  # The disk records must be the first message.
         self.engine.peer_connected(connection.peer, connection.greeting.incarnation)
         self.wake()
 
@@ -209,10 +215,10 @@ class Driver:
         if self.is_stopped:
             return
         if channel is Channel.DISKS:
-            self._disks.received(connection, content)
+            self.disks.received(connection, content)
             return
-        if self._disks.is_waiting:
-            self._disks.hold(connection, channel, content)
+        if self.disks.is_waiting:
+            self.disks.hold(connection, channel, content)
             return
         if channel in (Channel.REPLICA, Channel.SNAPSHOT):
             self._hooks.peer_message(connection.peer, channel, content)
@@ -253,6 +259,12 @@ class Driver:
 
     def needs_snapshot(self, peer: str) -> None:
         self._hooks.needs_snapshot(peer)
+
+    def log_damaged(self) -> None:
+        self._hooks.log_damaged()
+
+    def entries_contradicted(self, first_index: int) -> None:
+        self._hooks.entries_contradicted(first_index)
 
     def configured(self, configuration: Configuration) -> None:
         """Connect to every member. Addresses in this node's settings override those in the log."""
@@ -295,7 +307,7 @@ class Driver:
         if self._scheduled is not None:
             self._scheduled.cancel()
             self._scheduled = None
-        if self.is_stopped or self._disks.is_waiting:
+        if self.is_stopped or self.disks.is_waiting:
             return
         try:
             reach("driver.before_tick")

@@ -199,7 +199,7 @@ class Elector(Recognizer):
         # §4.2.3), unless that leader asked for the election.
         if self._hears_a_leader() and not message["forced"]:
             return False
-        if _end_in(message) < self.memory.owed:
+        if _end_in(message) < self.owed:
             if message["term"] > self.term:
                 self.step_down(message["term"])
             return False

@@ -7,15 +7,11 @@ every append message is rewritten here (defects D1, D2, D4 and D11 in `docs/raft
 
 from __future__ import annotations
 
-import logging
-
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import BrokenPromise
 from quorate.cluster.raft.elections import Elector
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Configuration
-
-logger = logging.getLogger(__name__)
 
 
 class Follower(Elector):
@@ -60,8 +56,45 @@ class Follower(Elector):
             self.step_down(message["term"])
         self._heard_the_leader()
         message["entries"] = [tuple(entry) for entry in message["entries"]]
+        self._check_applied(message)
         self._strip_matching_prefix(message)
+        if self._replaces_committed(message):
+            self._matched = (0, 0)
+            self._hooks.entries_contradicted(message["prevLogIdx"] + 1)
+            return False
         return True
+
+    def _check_applied(self, message: Message) -> None:
+        """Stop if the leader's log differs from entries that this node's state may contain.
+
+        Raises:
+            BrokenPromise: it does.
+        """
+        if message["prevLogIdx"] > self.commit_index:
+            return
+        log, entries = self.log, message["entries"]
+        # If two logs have the same entry, they also have the same entries before it.
+        count = min(len(entries), self.commit_index - message["prevLogIdx"])
+        index = message["prevLogIdx"] + count
+        term = entries[count - 1][2] if count else message["prevLogTerm"]
+        # Of an entry that is only in the snapshot, only the highest possible term is known.
+        if term > log[0][2] if index < log.first_index else term != log.term_at(index):
+            raise BrokenPromise(
+                f"ACKNOWLEDGED TASKS ARE LOST: the leader of term {message['term']} contradicts "
+                f"entry {index}, but entries up to {self.commit_index} are committed. This node's "
+                "data directory still has the tasks. Move it away, start the node again, and run: "
+                "quorate resubmit DIRECTORY"
+            )
+
+    def _replaces_committed(self, message: Message) -> bool:
+        """Whether the rewritten *message* would remove an entry that is known to be committed."""
+        known, previous = self.memory.committed, message["prevLogIdx"]
+        return (
+            previous < min(known.log_index, self.log.last_index)
+            and bool(message["entries"])
+            and message["term"] >= known.term
+            and self.log.term_at(previous) == message["prevLogTerm"]
+        )
 
     def _strip_matching_prefix(self, message: Message) -> None:
         """Rewrite an append message so that it omits the entries that this node already has.
@@ -96,19 +129,6 @@ class Follower(Elector):
         message["prevLogIdx"], message["prevLogTerm"] = previous, previous_term
         message["commit_index"] = min(message["commit_index"], matched)
         self._keep_tail = not new  # All entries match, so the rest of this log does not conflict.
-        if new and previous < self.commit_index:
-            raise BrokenPromise(
-                f"the leader of term {message['term']} contradicts entry {previous + 1}, "
-                f"but entries up to {self.commit_index} are committed"
-            )
-        if new and previous < min(self.memory.committed.log_index, log.last_index):
-            logger.error(
-                "ACKNOWLEDGED TASKS ARE LOST: the leader of term %d lacks the entries from %d on, "
-                "but this node knows that entries up to %d are committed. Other nodes' data "
-                "directories were restored from older copies, and these nodes started while this "
-                "node was not reachable",
-                message["term"], previous + 1, self.memory.committed.log_index,
-            )  # fmt: skip
 
     def _rule_heartbeat(self, peer: str, message: Message) -> bool:
         if message["term"] < self.term:

@@ -6,7 +6,6 @@ returns with another incarnation has lost its log and its votes, so its vote mus
 
 from __future__ import annotations
 
-import zlib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,10 +14,10 @@ import msgpack
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged, StorageMismatch
 from quorate.cluster.raft import disk_records
-from quorate.cluster.raft.storage import Storage, write_file
+from quorate.cluster.raft.storage import Storage, body_of, with_checksum, write_file
 
 IDENTITY_VERSION = 1
-_FILE = "identity"
+FILE = "identity"
 
 
 class Identity(NamedTuple):
@@ -35,12 +34,12 @@ UNCLAIMED = Identity("", "")
 
 def leave_unclaimed(storage: Storage) -> None:
     """Mark *storage* as unowned, so that any node can start with it although it has a log."""
-    write_file(storage, _FILE, _pack(UNCLAIMED))
+    write(storage, UNCLAIMED)
 
 
 def is_unclaimed(data: Path) -> bool:
     """Whether *data* was restored from a backup, and no node has started with it yet."""
-    file = data / _FILE
+    file = data / FILE
     return file.is_file() and file.read_bytes() == _pack(UNCLAIMED)
 
 
@@ -53,51 +52,54 @@ def claim(storage: Storage, *, node_id: str, incarnation: str) -> Identity:
     """
     # Ignore the file `disks`. It is optional, and it can exist in an otherwise empty directory.
     names = [name for name in storage.names() if name != disk_records.FILE]
-    if _FILE not in names:
+    if FILE not in names:
         if names:
             raise StorageDamaged(
-                f"{storage.path(_FILE)} is missing, but the directory contains {names[0]}. "
+                f"{storage.path(FILE)} is missing, but the directory contains {names[0]}. "
                 "Restore the file, or move the directory away and start as a new member"
             )
         mine = Identity(node_id, incarnation)
         reach("identity.before_written")
-        write_file(storage, _FILE, _pack(mine))
+        write(storage, mine)
         reach("identity.after_written")
         return mine
     stored = _read(storage)
     if stored == UNCLAIMED:
         stored = Identity(node_id, incarnation)
-        write_file(storage, _FILE, _pack(stored))
-    elif names == [_FILE]:
+        write(storage, stored)
+    elif names == [FILE]:
         # There is no log, so this node either never voted or has lost its votes. A new incarnation
         # is safe in both cases.
         stored = stored._replace(incarnation=incarnation)
         reach("identity.before_rewritten")
-        write_file(storage, _FILE, _pack(stored))
+        write(storage, stored)
     if stored.node_id != node_id:
         raise StorageMismatch(
-            f"{storage.path(_FILE)} belongs to node {stored.node_id!r}, not {node_id!r}. "
+            f"{storage.path(FILE)} belongs to node {stored.node_id!r}, not {node_id!r}. "
             "Each node needs its own data directory"
         )
     return stored
 
 
+def write(storage: Storage, identity: Identity) -> None:
+    """Store *identity* durably."""
+    write_file(storage, FILE, _pack(identity))
+
+
 def _pack(identity: Identity) -> bytes:
-    body: bytes = msgpack.packb([IDENTITY_VERSION, *identity])
-    return zlib.crc32(body).to_bytes(4, "little") + body
+    return with_checksum(msgpack.packb([IDENTITY_VERSION, *identity]))
 
 
 def _read(storage: Storage) -> Identity:
-    content = storage.read(_FILE)
-    body = content[4:]
-    if zlib.crc32(body).to_bytes(4, "little") != content[:4]:
+    body = body_of(storage.read(FILE))
+    if body is None:
         raise StorageDamaged(
-            f"{storage.path(_FILE)} is damaged (wrong checksum). "
+            f"{storage.path(FILE)} is damaged (wrong checksum). "
             "Move the data directory away and start this node as a new member"
         )
     version, *fields = msgpack.unpackb(body)
     if version != IDENTITY_VERSION:
         raise StorageMismatch(
-            f"{storage.path(_FILE)} has version {version}; this program supports {IDENTITY_VERSION}"
+            f"{storage.path(FILE)} has version {version}; this program supports {IDENTITY_VERSION}"
         )
     return Identity(*fields)

@@ -67,6 +67,15 @@ class EngineHooks(Protocol):
     def needs_snapshot(self, peer: str) -> None:
         """*peer* needs entries that the log no longer has. Called again until *peer* has them."""
 
+    def log_damaged(self) -> None:
+        """Entries that this node has applied cannot be read from its disk."""
+
+    def entries_contradicted(self, first_index: int) -> None:
+        """The leader lacks committed entries, from *first_index* on.
+
+        The engine keeps them, and calls this again, until `Memory.forget_committed` is called.
+        """
+
     def configured(self, configuration: Configuration) -> None:
         """*configuration* is in effect from now on."""
 

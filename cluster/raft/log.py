@@ -23,15 +23,16 @@ from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import (
     ENTRY,
     SEGMENT,
-    SUFFIX,
     TRUNCATE,
     VERSION,
     VOTE,
+    Checksum,
     Entry,
     FramePlace,
     Record,
     Replay,
     encode,
+    name_of,
     read_commands,
     replay,
 )
@@ -75,6 +76,8 @@ class Log:
         self._segment_name = found.segment_name
         self._segment_size = found.segment_size
         self._segment_ends = found.segment_ends
+        # What has been written to each segment. `snapshots/scrubber.py` compares the files with it.
+        self.checksums = found.checksums
         self._file: AppendFile | None = None
         self._file_name: str | None = None
         # The entries that contain a configuration, in order.
@@ -95,6 +98,7 @@ class Log:
         self._evicted: dict[int, tuple[FramePlace, int]] = {}
         # The last log index at the time of the latest call to `seal`.
         self._sealed_index = self.last_index
+        self._unreadable_until = 0  # Entries up to this index may be damaged on the disk.
 
     @classmethod
     def recover(cls, storage: Storage, *, segment_bytes: int = SEGMENT_BYTES) -> Log:
@@ -138,21 +142,30 @@ class Log:
             return None
         return self._entries[index - self.first_index][2]
 
+    @property
+    def sendable_after(self) -> int:
+        """A follower whose log ends before this index needs a snapshot."""
+        return max(self.first_index, self._unreadable_until)
+
     def batch(self, index: int, entries_max: int, bytes_max: int) -> list[Entry]:
         """Return the entries from *index* on, limited by *entries_max* and *bytes_max*.
 
         The first entry is returned even if it is larger than *bytes_max*.
 
         Raises:
-            StorageError: see `read`.
+            StorageError: see `read`. From then on, `sendable_after` excludes the evicted entries.
         """
         start = index - self.first_index
         entries: list[Entry] = []
-        for entry in self.read(self._entries[start : start + entries_max]):
-            bytes_max -= len(entry[0])
-            if bytes_max < 0 and entries:
-                break
-            entries.append(entry)
+        try:
+            for entry in self.read(self._entries[start : start + entries_max]):
+                bytes_max -= len(entry[0])
+                if bytes_max < 0 and entries:
+                    break
+                entries.append(entry)
+        except StorageError:
+            self._unreadable_until = max(self._evicted)
+            raise
         return entries
 
     def read(self, entries: Iterable[Entry]) -> Iterator[Entry]:
@@ -178,7 +191,7 @@ class Log:
 
     def evict(self, applied_index: int) -> None:
         """Free the memory of older commands that are applied and durable."""
-        until = min(applied_index, self.durable_index)
+        until = min(applied_index - 1, self.durable_index)  # `restate` needs the applied entry.
         while self._evictable_bytes > self._kept_bytes and self._evictable[0][2] <= until:
             place, first, last = self._evictable.popleft()
             self._evictable_bytes -= place.size
@@ -224,7 +237,31 @@ class Log:
             obsolete.append(name)
         for name in obsolete:
             del self._segment_ends[name]
+            self.checksums.pop(name, None)
         return obsolete
+
+    def restate(self, applied_index: int) -> str:
+        """Begin a new segment that repeats the entries from *applied_index* on; return its name.
+
+        Once that segment is in `checksums`, it is durable, and `supersede` may be called.
+        """
+        entries = self._entries[applied_index - self.first_index :]
+        self._records.append((TRUNCATE, applied_index))
+        self._records += [(ENTRY, index, term, command) for command, index, term in entries]
+        self._pin_from(applied_index)
+        self._segment_size = self._segment_bytes
+        return name_of(self._generation + 1)
+
+    def supersede(self, segment: str, index: int) -> None:
+        """Let `compact(index)` remove all segments before the one that `restate(index)` began."""
+        for name, end in self._segment_ends.items():
+            if name < segment:
+                self._segment_ends[name] = min(end, index - 1)
+
+    def _pin_from(self, index: int) -> None:
+        """Never evict the entries from *index* on that the log has now."""
+        while self._evictable and self._evictable[-1][2] >= index:
+            self._evictable_bytes -= self._evictable.pop()[0].size
 
     def drop(self, segments: list[str]) -> None:
         """Delete *segments*, oldest first. Blocks: call it on the log thread."""
@@ -255,7 +292,7 @@ class Log:
             records.insert(0, (SEGMENT, VERSION, self._term, self._voted_for))
         frame = encode(self._generation, records)
         if starts_segment:
-            self._segment_name = f"{self._generation:020d}{SUFFIX}"
+            self._segment_name = name_of(self._generation)
             self._segment_size = 0
         assert self._segment_name is not None
         if is_plain and indexes and len(frame) > self._small_frame_bytes:
@@ -278,6 +315,8 @@ class Log:
         reach("log.before_write")
         self._file.append(generation.frame)
         reach("log.after_sync")
+        before = self.checksums.get(generation.segment) or Checksum()
+        self.checksums[generation.segment] = before.extended(generation.frame)
 
     def written(self, generation: Generation) -> None:
         """Record, on the event loop, that *generation* is durable."""
@@ -318,8 +357,7 @@ class Log:
         """Record that the entries from *from_index* on were deleted."""
         self.last_index = self._entries[-1][1] if self._entries else 0
         self.first_index = min(self.first_index, self.last_index)
-        while self._evictable and self._evictable[-1][2] >= from_index:
-            self._evictable_bytes -= self._evictable.pop()[0].size
+        self._pin_from(from_index)
         while self.configurations and self.configurations[-1][1] >= from_index:
             self.configurations.pop()
         self._records.append((TRUNCATE, from_index))

@@ -15,6 +15,7 @@ from __future__ import annotations
 import logging
 import math
 
+from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Stage
@@ -81,6 +82,39 @@ class Replicator(Follower):
             if progress.is_linked:
                 self._send_heartbeat(peer)
 
+    # Followers that catch up from a snapshot.
+
+    def snapshot_begun(self, peer: str, index: int) -> None:
+        """Record that *peer* is getting the snapshot at *index*, and needs the entries after it."""
+        progress = self._roster.get(peer)
+        if progress is not None:
+            progress.snapshot_index = index
+
+    def snapshot_sent(self, peer: str, index: int) -> None:
+        """Send *peer* the entries after *index* next, without waiting for its acknowledgement.
+
+        Otherwise *peer* could be sent a newer snapshot meanwhile. If it has failed to store this
+        one, it rejects the entries.
+        """
+        progress = self._roster.get(peer)
+        if progress is not None and self.is_leader:
+            progress.next_index = max(progress.next_index, index + 1)
+
+    def start_for_followers(self, index: int, *, oldest: int) -> int:
+        """Where the log must start instead of *index*, so that followers can catch up from it.
+
+        A follower that needs entries from before *oldest* is not considered.
+        """
+        start = index
+        for peer in self._roster.active():
+            progress = self._roster[peer]
+            if not self.is_leader or progress.held_index >= max(index, progress.snapshot_index):
+                progress.snapshot_index = 0
+            needed = max(progress.snapshot_index, progress.held_index)
+            if progress.snapshot_index and progress.is_linked and needed >= oldest:
+                start = min(start, needed)
+        return start
+
     # Outgoing messages.
 
     def replicate(self) -> None:
@@ -122,7 +156,7 @@ class Replicator(Follower):
         return progress in self._roster.fastest(self.configuration.votes_needed - 1)
 
     def _replicate_to(self, peer: str, progress: Progress) -> None:
-        if progress.next_index <= self.log.first_index:
+        if progress.next_index <= self.log.sendable_after:
             self._send_heartbeat(peer)
             self._hooks.needs_snapshot(peer)
             return
@@ -132,7 +166,12 @@ class Replicator(Follower):
 
     def _send_append(self, peer: str, progress: Progress, entries_max: int) -> None:
         log = self.log
-        entries = log.batch(progress.next_index, entries_max, BATCH_BYTES)
+        try:
+            entries = log.batch(progress.next_index, entries_max, BATCH_BYTES)
+        except StorageError:
+            logger.warning("the log cannot be read, so %s gets a snapshot instead", peer)
+            self._hooks.log_damaged()
+            return
         self.dispatch(
             peer,
             {
@@ -159,7 +198,7 @@ class Replicator(Follower):
     def _lacks_entries(self, peer: str, progress: Progress) -> bool:
         """Whether *peer* lacks entries and flow control allows sending it some now."""
         return (
-            self.log.first_index < progress.next_index <= self.log.last_index
+            self.log.sendable_after < progress.next_index <= self.log.last_index
             and progress.is_linked
             and progress.next_index - progress.match_index < FLIGHT_ENTRIES
             and not self._hooks.is_congested(peer)
@@ -184,7 +223,7 @@ class Replicator(Follower):
                 )
                 progress.held_index = 0  # This prevents a repeated warning.
             progress.next_index = max(message["next_node_idx"], progress.match_index + 1)
-            if progress.next_index > self.log.first_index:
+            if progress.next_index > self.log.sendable_after:
                 self.replicate_soon()
         else:
             progress.acknowledged(message["next_node_idx"] - 1)

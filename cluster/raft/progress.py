@@ -29,6 +29,7 @@ class Progress:
         "round",
         "sent_at",
         "sent_commit",
+        "snapshot_index",
     )
 
     def __init__(self, node: Any, next_index: int) -> None:
@@ -42,6 +43,8 @@ class Progress:
         self.round = 0  # The newest heartbeat round that the peer has answered.
         self.sent_at = -math.inf  # When the leader last sent the peer a batch.
         self.sent_commit = 0  # The newest commit index that was sent to the peer.
+        # The last entry of the snapshot from which the peer is catching up; 0 if there is none.
+        self.snapshot_index = 0
         # Until this time, the leader assumes that the peer has clients.
         self.has_clients_until = -math.inf
         self._goal = 0  # The end of the log when the current catch-up round started.
@@ -50,6 +53,7 @@ class Progress:
     def forget(self) -> None:
         """Forget what is known of the peer's log."""
         self.match_index = self.held_index = self.round = self.sent_commit = self._goal = 0
+        self.snapshot_index = 0
         self._goal_set_at = -math.inf
 
     def acknowledged(self, index: int) -> None:

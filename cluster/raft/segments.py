@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import msgpack
@@ -22,7 +23,7 @@ import msgspec
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion
-from quorate.cluster.raft.storage import Storage, write_file
+from quorate.cluster.raft.storage import Files, Storage, write_file
 
 Entry = tuple[bytes, int, int]  # Command, index, term, in pysyncobj's order.
 Record = tuple[Any, ...]
@@ -50,6 +51,22 @@ class FramePlace(NamedTuple):
     size: int
 
 
+class Checksum(NamedTuple):
+    """The size and the CRC of a segment, or of its beginning."""
+
+    size: int = 0
+    crc: int = 0
+
+    def extended(self, content: bytes) -> Checksum:
+        """The checksum after *content* was appended."""
+        return Checksum(self.size + len(content), zlib.crc32(content, self.crc))
+
+
+def name_of(generation: int) -> str:
+    """The name of the segment that begins with *generation*. Older segments sort first."""
+    return f"{generation:020d}{SUFFIX}"
+
+
 def encode(generation: int, records: list[Record]) -> bytes:
     """The frame of one generation."""
     body = msgspec.msgpack.encode(records) + _END
@@ -71,7 +88,7 @@ def read_commands(storage: Storage, place: FramePlace) -> dict[int, bytes]:
     return {record[1]: record[3] for record in _records(body) if record[0] == ENTRY}
 
 
-def names(storage: Storage) -> list[str]:
+def names(storage: Files) -> list[str]:
     """The names of all segments, oldest first."""
     return [name for name in storage.names() if name.endswith(SUFFIX)]
 
@@ -85,15 +102,26 @@ def replay(storage: Storage) -> Replay:
     """
     found = Replay(storage)
     present = names(storage)
-    for position, name in enumerate(present):
-        found.segment(name, is_last=position == len(present) - 1)
+    if not present:
+        return found
+    whole = found.read(present)
+    if whole:
+        # Write the whole file again, because its content may exist only in the page cache. Calling
+        # fsync is not enough: if an fsync failed before the restart, a second one would not write
+        # the affected pages.
+        reach("log.before_rewritten")
+        write_file(storage, present[-1], whole)
+        reach("log.after_rewritten")
+    else:
+        reach("log.before_torn_removed")
+        storage.remove(present[-1])  # The segment's first frame is torn, so nothing is left.
     return found
 
 
 class Replay:
-    """Rebuilds the log by reading its segments one at a time."""
+    """Rebuilds the log by reading its segments one at a time. It changes no file."""
 
-    def __init__(self, storage: Storage) -> None:
+    def __init__(self, storage: Files) -> None:
         self._storage = storage
         self.entries: list[Entry] = []
         self.term = 0
@@ -102,14 +130,23 @@ class Replay:
         self.segment_name: str | None = None
         self.segment_size = 0
         self.segment_ends: dict[str, int] = {}  # The highest index that each segment ever held.
+        self.checksums: dict[str, Checksum] = {}
 
-    def segment(self, name: str, *, is_last: bool) -> None:
-        """Read the segment *name*. Only the last segment may have a torn end, which is cut off.
+    def read(self, present: Sequence[str]) -> bytes:
+        """Read the segments *present*, oldest first. Only the last one may have a torn end.
+
+        Returns:
+            The complete frames of the last segment.
 
         Raises:
             StorageDamaged: a frame is damaged or missing.
-            UnsupportedVersion: a newer program wrote the segment.
+            UnsupportedVersion: a newer program wrote a segment.
         """
+        for name in present[:-1]:
+            self._segment(name, is_last=False)
+        return self._segment(present[-1], is_last=True)
+
+    def _segment(self, name: str, *, is_last: bool) -> bytes:
         content = self._storage.read(name)
         offset = 0
         while offset < len(content):
@@ -119,18 +156,11 @@ class Replay:
             self._replay_records(name, offset, body)
             self.segment_ends[name] = max(self.segment_ends.get(name, 0), self._last_index())
             offset += _FRAME_BYTES + len(body)
-        if offset == 0 and is_last:
-            reach("log.before_torn_removed")
-            self._storage.remove(name)  # The segment's first frame is torn, so nothing is left.
-            return
-        if is_last:
-            # Write the whole file again, because its content may exist only in the page cache.
-            # Calling fsync is not enough: if an fsync failed before the restart, a second one would
-            # not write the affected pages.
-            reach("log.before_rewritten")
-            write_file(self._storage, name, content[:offset])
-            reach("log.after_rewritten")
-        self.segment_name, self.segment_size = name, offset
+        whole = content[:offset]
+        if whole or not is_last:
+            self.segment_name, self.segment_size = name, offset
+            self.checksums[name] = Checksum().extended(whole)
+        return whole
 
     def _frame_body(self, name: str, content: bytes, offset: int, *, is_last: bool) -> bytes | None:
         """The body of the frame at *offset*, or None if the frame is torn."""

@@ -7,13 +7,16 @@ al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import os
+import sys
 import tempfile
+import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, Self
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageError
@@ -48,8 +51,8 @@ class Draft(Protocol):
         """Delete the draft. Does nothing after `commit`."""
 
 
-class Storage(Protocol):
-    """A directory of named files. The simulator's implementation adds torn writes and bit rot."""
+class Files(Protocol):
+    """A directory of named files that can be read."""
 
     def names(self) -> list[str]:
         """The sorted file names, excluding uncommitted temporary files (drafts)."""
@@ -63,6 +66,13 @@ class Storage(Protocol):
     def read_at(self, name: str, offset: int, size: int) -> bytes:
         """Up to *size* bytes of *name* from *offset* on; empty at the end of the file."""
 
+    def path(self, name: str) -> str:
+        """Where the file *name* is, for use in messages."""
+
+
+class Storage(Files, Protocol):
+    """A node's data directory. The simulator's implementation adds torn writes and bit rot."""
+
     def open_append(self, name: str) -> AppendFile:
         """Open *name* for appending. If it is new, its directory entry is made durable."""
 
@@ -72,8 +82,8 @@ class Storage(Protocol):
     def remove(self, name: str) -> None:
         """Delete *name* durably. It is not an error if the file is missing."""
 
-    def path(self, name: str) -> str:
-        """Where the file *name* is, for use in messages."""
+    def drop_cached(self, name: str) -> None:
+        """Ask the system to read *name* from the disk next time, and not from its page cache."""
 
     def close(self) -> None:
         """Unlock the directory for other processes."""
@@ -116,7 +126,65 @@ def write_file(storage: Storage, name: str, content: bytes) -> None:
         draft.discard()
 
 
-class Directory:
+def with_checksum(body: bytes) -> bytes:
+    """The content of a small file: the CRC of *body*, and *body*."""
+    return zlib.crc32(body).to_bytes(4, "little") + body
+
+
+def body_of(content: bytes) -> bytes | None:
+    """Undo `with_checksum`. Return None if *content* is damaged."""
+    body = content[4:]
+    return body if with_checksum(body) == content else None
+
+
+class _RealFiles:
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def names(self) -> list[str]:
+        return sorted(
+            entry.name
+            for entry in self._path.iterdir()
+            if entry.is_file() and entry.name != "lock" and entry.suffix != ".tmp"
+        )
+
+    def read(self, name: str) -> bytes:
+        return (self._path / name).read_bytes()
+
+    def size(self, name: str) -> int:
+        return (self._path / name).stat().st_size
+
+    def read_at(self, name: str, offset: int, size: int) -> bytes:
+        with (self._path / name).open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+
+    def path(self, name: str) -> str:
+        return str(self._path / name)
+
+
+class ReadOnlyDirectory(_RealFiles):
+    """The data directory of a stopped node. Inside the context, no node can start with it."""
+
+    def __enter__(self) -> Self:
+        """Raises `StorageError` if a node is using the directory."""
+        with contextlib.ExitStack() as stack, contextlib.suppress(FileNotFoundError):
+            self._stack = stack
+            lock = stack.enter_context((self._path / "lock").open("rb"))
+            try:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise StorageError(
+                    f"data directory {self._path} is in use by a node. Stop that node first"
+                ) from None
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self._stack.close()
+
+
+class Directory(_RealFiles):
     """A real directory, locked against other processes while it is open.
 
     *sync* makes appended data durable. A caller can pass a function that also measures how long it
@@ -124,7 +192,7 @@ class Directory:
     """
 
     def __init__(self, path: Path, *, sync: Callable[[int], None] = sync_data) -> None:
-        self._path = path
+        super().__init__(path)
         self._sync = sync
         try:
             made = [each for each in path.parents if not each.exists()]
@@ -145,16 +213,6 @@ class Directory:
         for draft in path.glob("*.tmp"):  # Temporary files left behind by a killed process.
             draft.unlink()
 
-    def names(self) -> list[str]:
-        return sorted(
-            entry.name
-            for entry in self._path.iterdir()
-            if entry.is_file() and entry.name != "lock" and entry.suffix != ".tmp"
-        )
-
-    def read(self, name: str) -> bytes:
-        return (self._path / name).read_bytes()
-
     def open_append(self, name: str) -> AppendFile:
         target = self._path / name
         is_new = not target.exists()
@@ -165,14 +223,6 @@ class Directory:
             _sync_directory(self._path)
         return file
 
-    def size(self, name: str) -> int:
-        return (self._path / name).stat().st_size
-
-    def read_at(self, name: str, offset: int, size: int) -> bytes:
-        with (self._path / name).open("rb") as file:
-            file.seek(offset)
-            return file.read(size)
-
     def open_draft(self) -> Draft:
         return _Draft(self._path)
 
@@ -181,8 +231,10 @@ class Directory:
         reach("storage.file_removed")
         _sync_directory(self._path)
 
-    def path(self, name: str) -> str:
-        return str(self._path / name)
+    def drop_cached(self, name: str) -> None:
+        if sys.platform == "linux":
+            with (self._path / name).open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def close(self) -> None:
         os.close(self._lock)

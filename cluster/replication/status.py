@@ -21,7 +21,7 @@ from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import Member
 from quorate.cluster.raft.storage import Storage
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.snapshots import file
+from quorate.cluster.snapshots import file, lost_entries
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 
@@ -44,6 +44,8 @@ class MemberStatus(NamedTuple):
     match_index: int | None  # Known only to the leader.
     last_contact_seconds: float | None  # None if the member was never connected.
     is_reachable: bool
+    # If its disk is an older copy: the members without which it does not vote.
+    waits_for: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,9 +147,10 @@ class View:
         id_, engine = member.id, self._engine
         raft = self._settings.members.get(id_, member.raft)
         role = Role.LEADER if id_ == engine.leader else Role.FOLLOWER
+        waits_for = self._driver.disks.waits_for(id_)
         if id_ == self._settings.node_id:
-            index = engine.log.last_index
-            return MemberStatus(id_, raft, self._settings.http, self._role(), index, 0.0, True)
+            index, http = engine.log.last_index, self._settings.http
+            return MemberStatus(id_, raft, http, self._role(), index, 0.0, True, waits_for)
         seen = self._driver.seen(id_)
         is_reachable = id_ in self._driver.mesh.connections
         return MemberStatus(
@@ -160,6 +163,7 @@ class View:
                 None if seen is None else max(0.0, self._loop.time() - seen.heard_at)
             ),
             is_reachable=is_reachable,
+            waits_for=waits_for,
         )
 
 
@@ -175,9 +179,11 @@ class Usage(NamedTuple):
     log_last: int
     log_bytes: int
     snapshot_bytes: int
+    damaged_files: int  # How many the node has found since it started.
+    lost_backups: int  # How many files hold tasks that the cluster has lost.
 
 
-def usage(machine: StateMachine, log: Log, storage: Storage) -> Usage:
+def usage(machine: StateMachine, log: Log, storage: Storage, *, damaged_files: int) -> Usage:
     """Measure the state, the log and the snapshots."""
     most = machine.memory_bytes_max
     return Usage(
@@ -189,6 +195,8 @@ def usage(machine: StateMachine, log: Log, storage: Storage) -> Usage:
         log_last=log.last_index,
         log_bytes=_size(storage, segments.names(storage)),
         snapshot_bytes=_size(storage, file.names(storage)),
+        damaged_files=damaged_files,
+        lost_backups=len(lost_entries.names(storage)),
     )
 
 

@@ -2,7 +2,7 @@
 
 A child process writes each snapshot from a copy of the memory, so that the event loop never waits.
 `turns.py` decides which node writes next.
-`sender.py` and `receiver.py` transfer snapshots between nodes.
+`sender.py` and `receiver.py` transfer snapshots between nodes, and `scrubber.py` repairs files.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from quorate.cluster import codec
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import StorageError, WireError
+from quorate.cluster.errors import StorageDamaged, StorageError, WireError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.storage import Storage
@@ -27,7 +27,9 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.snapshots.file import Place
 from quorate.cluster.snapshots.fork import Pace
+from quorate.cluster.snapshots.lost_entries import LostEntries
 from quorate.cluster.snapshots.receiver import SnapshotReceiver
+from quorate.cluster.snapshots.scrubber import Scrubber
 from quorate.cluster.snapshots.sender import SnapshotSender
 from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
@@ -43,6 +45,10 @@ BYTES_AN_ENTRY = 1_000
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
 # has grown by this multiple of the snapshot threshold.
 OVERDUE_GROWTH = 2
+# For a follower that catches up from a snapshot, the leader keeps this many times the size of the
+# snapshot or of the snapshot threshold, whichever is larger. That is enough if the link is faster
+# than the log grows; on a slower link, no amount would be.
+CATCH_UP_GROWTH = 4
 
 
 class Snapshots:
@@ -81,15 +87,18 @@ class Snapshots:
         # For each file, how many callers of `kept` are still reading it.
         self._kept: Counter[str] = Counter()
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
-        self._sender = SnapshotSender(
-            driver=driver, storage=storage, thread=self._thread, take=self.take, run=self._run
-        )
+        self._damaged: str | None = None  # The name of a snapshot that could not be read.
+        self._has_leftovers = False  # Whether a snapshot was kept for a reader that has finished.
+        self._lost = LostEntries(host=host, storage=storage, engine=self._engine, machine=machine)
+        self.scrubber = Scrubber(self, driver, storage, self._thread, settings.scrub_seconds)
+        self._sender = SnapshotSender(driver=driver, kept=self.kept, run=self.run)
         self._receiver = SnapshotReceiver(
             driver=driver,
             storage=storage,
             thread=self._thread,
+            prepare=self._lost.before_installing,
             install=self._install,
-            run=self._run,
+            run=self.run,
         )
 
     async def stop(self) -> None:
@@ -104,6 +113,10 @@ class Snapshots:
 
     def consider(self) -> None:
         """Start a snapshot if the log has grown enough and no other node is writing one."""
+        self.scrubber.look()
+        if self._has_leftovers:
+            self._has_leftovers = False
+            self.run(self._drop_older())
         growth = self._growth()
         if self._is_taking():
             self._turns.report(WRITING)
@@ -149,7 +162,7 @@ class Snapshots:
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
         self._pace = Pace()
-        self._taking = self._run(self._take())
+        self._taking = self.run(self._take())
         self._turns.report(WRITING)
 
     async def _take(self) -> None:
@@ -157,7 +170,7 @@ class Snapshots:
         term = self._log.term_at(index)
         assert term is not None, "the last applied entry must be in the log"
         name = file.name_of(index, term)
-        if name not in file.names(self._storage):
+        if name not in file.names(self._storage) or name == self._damaged:
             place = Place(index, term, self._engine.configuration_at(index))
             started = self._loop.time()
             try:
@@ -168,13 +181,16 @@ class Snapshots:
                 self._error = error
                 return
             self._last_size = self._storage.size(name)
+            self._damaged = None
             logger.info("snapshot at %d took %.2f s", index, self._loop.time() - started)
         reach("snapshot.taken")
-        await self._cut(index)
+        await self._cut(self._first_to_keep(index))
 
     @asynccontextmanager
     async def kept(self, index: int) -> AsyncIterator[SnapshotCopy]:
         """Provide a snapshot that contains the entry *index*, and keep the file while it is in use.
+
+        If its reader finds that it is damaged, it is replaced.
 
         Raises:
             StorageError: no snapshot could be taken.
@@ -183,11 +199,17 @@ class Snapshots:
         self._kept[name] += 1
         try:
             yield SnapshotCopy(self._storage, name, self._thread)
+        except StorageDamaged as error:
+            if name != self._damaged and name in file.names(self._storage)[-1:]:
+                self._damaged = name
+                self.scrubber.found(error)
+                self.scrubber.hurry()
+            raise
         finally:
             self._kept[name] -= 1
             if not self._kept[name]:
                 del self._kept[name]
-                self._run(self._drop_older())
+                self._has_leftovers = True
 
     async def _name_since(self, index: int) -> str:
         """Return the newest snapshot's name, first taking one if none covers entry *index*."""
@@ -203,7 +225,7 @@ class Snapshots:
 
     def _newest_index(self) -> int:
         names = file.names(self._storage)
-        return file.index_of(names[-1]) if names else -1
+        return file.index_of(names[-1]) if names and names[-1] != self._damaged else -1
 
     def _frames(self, place: Place) -> Iterator[bytes]:
         for frame in file.frames(file.contents(place, codec.dump_state_machine(self._machine))):
@@ -211,13 +233,33 @@ class Snapshots:
             yield frame
             self._pace.pause()
 
-    async def _cut(self, index: int) -> None:
-        """Delete what the snapshot at *index* replaces: log segments and older snapshots."""
-        keep = self._log.tail_of(
-            index,
-            bytes_max=self._settings.tail_bytes,
-            entries_max=self._settings.tail_entries,
+    async def cut_before(self, index: int) -> None:
+        """Delete the log before the applied entry *index*, even if followers still need it.
+
+        Raises:
+            StorageError: no snapshot could be taken.
+        """
+        await self._name_since(index)
+        await self._cut(index)
+
+    def _first_to_keep(self, index: int) -> int:
+        """Where the log must start once the snapshot at *index* is durable."""
+        settings, size = self._settings, self._last_size
+        tail = self._log.tail_of(
+            index, bytes_max=settings.tail_bytes, entries_max=settings.tail_entries
         )
+        needed = self._engine.start_for_followers(tail, oldest=self._log.first_index)
+        if needed == tail:
+            return tail
+        oldest = self._log.tail_of(
+            tail,
+            bytes_max=CATCH_UP_GROWTH * max(settings.snapshot_bytes, size),
+            entries_max=CATCH_UP_GROWTH * max(settings.snapshot_entries, size // BYTES_AN_ENTRY),
+        )
+        return self._engine.start_for_followers(tail, oldest=oldest)
+
+    async def _cut(self, keep: int) -> None:
+        """Delete the log before the entry *keep*, and older snapshots."""
         segments = self._engine.compact(keep)
         reach("snapshot.log_cut")
         await self._loop.run_in_executor(self._log_thread, self._log.drop, segments)
@@ -225,9 +267,8 @@ class Snapshots:
 
     async def _drop_older(self) -> None:
         """Delete all snapshots except the newest and those that are being read."""
-        needed = self._sender.names() | self._kept.keys()
         for name in file.names(self._storage)[:-1]:
-            if name not in needed:
+            if name not in self._kept:
                 reach("snapshot.before_older_removed")
                 await self._loop.run_in_executor(self._thread, self._storage.remove, name)
 
@@ -236,6 +277,11 @@ class Snapshots:
     def send(self, peer: str) -> None:
         """Start sending the newest snapshot to *peer*, unless a transfer is in progress."""
         self._sender.send(peer)
+
+    def save_lost_entries(self, first_index: int) -> None:
+        """Start saving the entries that the leader lacks, unless that is in progress."""
+        if not self._lost.is_saving:
+            self.run(self._lost.save(first_index=first_index))
 
     def peer_disconnected(self, peer: str) -> None:
         """Cancel transfers to and from *peer*, and stop waiting for it to write a snapshot."""
@@ -278,13 +324,14 @@ class Snapshots:
             reach("snapshot.installed")
             self._on_installed(place)
             logger.info("installed a snapshot at %d", place.log_index)
-            self._run(_free_gradually(remains))
+            self.run(_free_gradually(remains))
         self._driver.wake()
         await self._drop_older()
 
     # Background tasks.
 
-    def _run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run *work* until it ends or the node stops. If it fails, the node fails."""
         task = self._loop.create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._ended)

@@ -10,7 +10,7 @@ import asyncio
 import errno
 import os
 import stat
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
@@ -18,7 +18,7 @@ from typing import BinaryIO
 
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.raft.storage import Draft, Storage, open_draft
-from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader
+from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, index_of
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 
@@ -28,8 +28,9 @@ class SnapshotCopy:
 
     def __init__(self, storage: Storage, name: str, thread: Executor) -> None:
         self._storage = storage
-        self._name = name
         self._thread = thread
+        self.name = name
+        self.log_index = index_of(name)  # The last entry that it contains.
         self.size_bytes = storage.size(name)
 
     async def parts(self) -> AsyncIterator[bytes]:
@@ -39,22 +40,40 @@ class SnapshotCopy:
             StorageDamaged: the file is damaged. The bytes that were already yielded must be
                 discarded.
         """
-        loop, reader, offset = asyncio.get_running_loop(), FrameReader(), 0
-        while part := await loop.run_in_executor(self._thread, self._read, reader, offset):
+        reader, offset = FrameReader(), 0
+        while part := (await self._read(reader, offset))[0]:
             offset += len(part)
             yield part
 
-    def _read(self, reader: FrameReader, offset: int) -> bytes:
-        part = self._storage.read_at(self._name, offset, READ_BYTES)
-        try:
-            if part:
-                for _ in reader.feed(part):
-                    pass
-            else:
+    async def contents(self) -> AsyncGenerator[bytes]:
+        """Yield the content of each frame.
+
+        Raises:
+            StorageDamaged: as in `parts`.
+        """
+        reader, offset = FrameReader(), 0
+        while not reader.is_whole:
+            part, contents = await self._read(reader, offset)
+            offset += len(part)
+            for content in contents:
+                yield content
+
+    async def _read(self, reader: FrameReader, offset: int) -> tuple[bytes, list[bytes]]:
+        """The next bytes of the file, and the content of the frames that they complete."""
+
+        def read() -> tuple[bytes, list[bytes]]:
+            part = self._storage.read_at(self.name, offset, READ_BYTES)
+            if not part:
                 reader.finish()
+            return part, list(reader.feed(part))
+
+        path = self._storage.path(self.name)
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, read)
         except FrameDamaged as error:
-            raise StorageDamaged(f"{self._storage.path(self._name)} is {error}") from None
-        return part
+            raise StorageDamaged(f"{path} is {error}") from None
+        except OSError as error:
+            raise StorageDamaged(f"{path} cannot be read: {error.strerror}") from error
 
 
 class Pipe:

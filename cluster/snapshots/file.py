@@ -17,7 +17,7 @@ import msgpack
 
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion
 from quorate.cluster.raft.membership import Configuration, unpack
-from quorate.cluster.raft.storage import Storage
+from quorate.cluster.raft.storage import Files
 
 SNAPSHOT_FILE_VERSION = 1
 MAGIC = b"QSN1"
@@ -47,7 +47,7 @@ def index_of(name: str) -> int:
     return int(name.split("-", 1)[0])
 
 
-def names(storage: Storage) -> list[str]:
+def names(storage: Files) -> list[str]:
     """The names of all snapshots, oldest first."""
     return [name for name in storage.names() if name.endswith(_SUFFIX)]
 
@@ -68,7 +68,7 @@ def frames(contents: Iterable[bytes]) -> Iterator[bytes]:
     yield END
 
 
-def read_place(storage: Storage, name: str) -> Place:
+def read_place(storage: Files, name: str) -> Place:
     """Read the last log index, the term and the members of the snapshot *name*.
 
     Raises:
@@ -93,7 +93,7 @@ def parse_place(content: bytes, *, source: str) -> Place:
     return Place(log_index, term, unpack(configuration))
 
 
-def read_contents(storage: Storage, name: str) -> Iterator[bytes]:
+def read_contents(storage: Files, name: str) -> Iterator[bytes]:
     """Yield the content of each frame up to the end frame, after checking it.
 
     Raises:

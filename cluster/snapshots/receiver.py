@@ -18,7 +18,7 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.storage import Draft, Storage
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import Place
-from quorate.cluster.snapshots.sender import FLIGHT_FRAMES
+from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.wire import Channel
 
@@ -36,6 +36,7 @@ class SnapshotReceiver:
         driver: Driver,
         storage: Storage,
         thread: Executor,
+        prepare: Callable[[StateMachine], Awaitable[None]],
         install: Callable[[StateMachine, Place], Awaitable[None]],
         run: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
@@ -43,6 +44,7 @@ class SnapshotReceiver:
         self._engine = driver.engine
         self._storage = storage
         self._thread = thread
+        self._prepare = prepare  # Called when the snapshot is complete, before it is stored.
         self._install = install  # Called when the snapshot is complete and durable.
         self._run = run  # Starts a background task.
         self._loop = asyncio.get_running_loop()
@@ -98,8 +100,9 @@ class SnapshotReceiver:
     def _queue(self, peer: str, number: int, count: int, frame: bytes | None) -> None:
         """Queue *frame* if the current transfer expects it next. None marks the end."""
         transfer = self._transfer
-        if transfer is not None and transfer.expects(peer, number, count):
+        if transfer is not None and transfer.expects(peer, number, count, is_end=frame is None):
             transfer.queued += 1
+            transfer.waiting_bytes += len(frame or b"")
             transfer.is_whole = frame is None
             transfer.frames.put_nowait(frame)
 
@@ -137,11 +140,13 @@ class SnapshotReceiver:
             await self._write(draft.add, file.frame(content))
             reach("snapshot.frame_received")
             transfer.written += 1
+            transfer.waiting_bytes -= len(content)
             answer = ["got", transfer.number, transfer.written]
             self._driver.tell(transfer.peer, answer, channel=Channel.SNAPSHOT)
         if place is None:
             raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
+        await self._prepare(machine)
         reach("snapshot.before_received_committed")
         await self._write(draft.add, file.END)
         await self._write(draft.commit, file.name_of(place.log_index, place.term))
@@ -176,6 +181,7 @@ class _Transfer:
         self.draft: Draft | None = None
         self.queued = 0
         self.written = 0
+        self.waiting_bytes = 0  # The size of the frames that are queued but not written.
         self.frames: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.task: asyncio.Task[None] | None = None
 
@@ -188,7 +194,8 @@ class _Transfer:
         if self.draft is not None:
             self.draft.discard()
 
-    def expects(self, peer: str, number: int, count: int) -> bool:
+    def expects(self, peer: str, number: int, count: int, *, is_end: bool) -> bool:
         """Whether this frame is next in sequence and within the flow-control window."""
         is_next = (self.peer, self.number, self.queued) == (peer, number, count)
-        return is_next and self.queued - self.written < FLIGHT_FRAMES + 2
+        has_room = self.waiting_bytes < FLIGHT_BYTES or self.queued - self.written < FLIGHT_FRAMES
+        return is_next and (is_end or has_room)

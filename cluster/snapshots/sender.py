@@ -1,24 +1,33 @@
 """Sends snapshots to followers that need entries which the log no longer has.
 
-Each follower gets its own transfer. Only a few frames may be unacknowledged at a time, to keep the
-load on the leader low. A file must not be deleted while it is sent.
+Each follower gets its own transfer, of which only a limited number of bytes may be unacknowledged
+at a time. A file must not be deleted while it is sent.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
-from concurrent.futures import Executor
+import logging
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Any
 
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import WireError
+from quorate.cluster.errors import StorageError, WireError
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.storage import Storage
-from quorate.cluster.snapshots import file
+from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.transport.wire import Channel
 
-FLIGHT_FRAMES = 4  # How many frames may be unacknowledged at a time.
+logger = logging.getLogger(__name__)
+
+# A frame is sent if fewer bytes than this are unacknowledged. This allows 10 MB/s even if a round
+# trip takes 0.8 s.
+FLIGHT_BYTES = 8 * 1024 * 1024
+# A frame is also sent if fewer frames than this are unacknowledged. Nodes that do not support state
+# machine version `_FLIGHT_BYTES_FROM` accept no more than that.
+FLIGHT_FRAMES = 4
+_FLIGHT_BYTES_FROM = 4
 
 
 class SnapshotSender:
@@ -28,31 +37,25 @@ class SnapshotSender:
         self,
         *,
         driver: Driver,
-        storage: Storage,
-        thread: Executor,
-        take: Callable[[], Awaitable[None]],
+        kept: Callable[[int], AbstractAsyncContextManager[SnapshotCopy]],
         run: Callable[[Coroutine[Any, Any, None]], object],
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
-        self._storage = storage
-        self._thread = thread
-        self._take = take  # Takes a new snapshot.
+        self._kept = kept  # Provides a snapshot that contains the given entry.
         self._run = run  # Starts a background task.
-        self._loop = asyncio.get_running_loop()
         self._transfers: dict[str, _Transfer] = {}  # The transfer to each peer.
         self._count = 0
 
     def send(self, peer: str) -> None:
         """Start sending the newest snapshot to *peer*, unless a transfer is in progress."""
-        if peer not in self._transfers:
-            self._count += 1
-            self._transfers[peer] = transfer = _Transfer(peer, self._count)
-            self._run(self._send(transfer))
-
-    def names(self) -> set[str]:
-        """The names of the files that are being sent."""
-        return {transfer.name for transfer in self._transfers.values()}
+        connection = self._driver.mesh.connections.get(peer)
+        if peer in self._transfers or connection is None or connection.greeting is None:
+            return
+        is_recent = connection.greeting.machine_version >= _FLIGHT_BYTES_FROM
+        self._count += 1
+        self._transfers[peer] = _Transfer(peer, self._count, FLIGHT_BYTES if is_recent else 0)
+        self._run(self._send(self._transfers[peer]))
 
     def peer_disconnected(self, peer: str) -> None:
         """Stop a transfer to *peer*."""
@@ -79,35 +82,34 @@ class SnapshotSender:
 
     async def _send(self, transfer: _Transfer) -> None:
         try:
-            names = file.names(self._storage)
-            if not names or file.index_of(names[-1]) < self._engine.log.first_index:
-                await self._take()
-                names = file.names(self._storage)
-            if names:
-                await self._send_file(transfer, names[-1])
+            async with self._kept(self._engine.log.sendable_after) as copy:
+                await self._send_file(transfer, copy)
+        except StorageError as error:
+            # The next heartbeat starts another transfer, of a new snapshot if this one is damaged.
+            logger.warning("cannot send a snapshot to %s: %s", transfer.peer, error)
+            await asyncio.sleep(self._engine.timing.election_max)
         finally:
             del self._transfers[transfer.peer]
 
-    async def _send_file(self, transfer: _Transfer, name: str) -> None:
-        transfer.name = name
-        contents = file.read_contents(self._storage, name)
-        term = self._engine.term
-        if not self._tell(transfer, "begin", term, file.index_of(name)):
+    async def _send_file(self, transfer: _Transfer, copy: SnapshotCopy) -> None:
+        engine, term = self._engine, self._engine.term
+        if not self._tell(transfer, "begin", term, copy.log_index):
             return
-        while self._engine.is_leader and self._engine.term == term:
-            content = await self._loop.run_in_executor(self._thread, next, contents, None)
-            if content is None:
-                # Wait until the follower has stored everything, which may take long on a slow disk.
-                # Otherwise the next heartbeat would start a second transfer and cancel this one.
-                if self._tell(transfer, "end", transfer.sent):
-                    await transfer.wait_until_over()
-                return
-            if not await transfer.wait_for_credit() or not self._tell(
-                transfer, "frame", transfer.sent, content
-            ):
-                return
-            reach("snapshot.frame_sent")
-            transfer.sent += 1
+        engine.snapshot_begun(transfer.peer, copy.log_index)
+        async with aclosing(copy.contents()) as contents:
+            async for content in contents:
+                may_send = await transfer.wait_for_credit() and engine.is_leader
+                if not may_send or engine.term != term:
+                    return
+                self._tell(transfer, "frame", transfer.sent, content)
+                reach("snapshot.frame_sent")
+                transfer.note_sent(len(content))
+        # Wait until the follower has stored everything, which may take long on a slow disk.
+        # Otherwise the next heartbeat would start a second transfer and cancel this one.
+        self._tell(transfer, "end", transfer.sent)
+        await transfer.wait_until_over()
+        if engine.term == term:
+            engine.snapshot_sent(transfer.peer, copy.log_index)
 
     def _tell(self, transfer: _Transfer, kind: str, *content: Any) -> bool:
         return self._driver.tell(
@@ -118,18 +120,25 @@ class SnapshotSender:
 class _Transfer:
     """A transfer to a follower."""
 
-    def __init__(self, peer: str, number: int) -> None:
+    def __init__(self, peer: str, number: int, flight_bytes: int) -> None:
         self.peer = peer
         self.number = number
-        self.name = ""  # The name of the file.
         self.sent = 0
-        self._answered = 0
+        self._credit_bytes = flight_bytes
+        self._in_flight: deque[int] = deque()  # The size of each unacknowledged frame.
         self._is_stopped = False
         self._moved = asyncio.Event()
 
+    def note_sent(self, size: int) -> None:
+        """Record that the next frame was sent."""
+        self.sent += 1
+        self._in_flight.append(size)
+        self._credit_bytes -= size
+
     def answered(self, count: int) -> None:
         """Record how many frames the follower has written."""
-        self._answered = max(self._answered, count)
+        while self._in_flight and self.sent - len(self._in_flight) < count:
+            self._credit_bytes += self._in_flight.popleft()
         self._moved.set()
 
     def stop(self) -> None:
@@ -145,7 +154,9 @@ class _Transfer:
 
     async def wait_for_credit(self) -> bool:
         """Wait until one more frame may be sent; False if the transfer was stopped."""
-        while not self._is_stopped and self.sent - self._answered >= FLIGHT_FRAMES:
+        while not (
+            self._is_stopped or self._credit_bytes > 0 or len(self._in_flight) < FLIGHT_FRAMES
+        ):
             self._moved.clear()
             await self._moved.wait()
         return not self._is_stopped

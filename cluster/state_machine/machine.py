@@ -61,6 +61,8 @@ A = TypeVar("A")
 
 HASH_BYTES = 16
 SIGNED_FROM = 3  # The first state machine version whose events say who caused them.
+TERMS_FROM = 4  # The first state machine version that records where terms start.
+TERMS_MAX = 256  # For how many terms it does so.
 
 
 class Applied(NamedTuple):
@@ -175,6 +177,9 @@ class StateMachine:
             max(before.cluster_ms, cluster_time_ms),
             max(before.wall_ms, wall_time_ms),
         )
+        if term != before.term and state.machine_version >= TERMS_FROM:
+            # The entry before a term's first command is of that term too: see Raft, §8.
+            state.term_starts = (*state.term_starts[1 - TERMS_MAX :], (term, index - 1))
         state.flow.now_ms = state.now.cluster_ms
         state.events = []
         state.units_left = timers.UNITS_MAX

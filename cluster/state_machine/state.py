@@ -141,6 +141,7 @@ class State:
         "schedules",
         "sessions",
         "spaces",
+        "term_starts",
         "timeouts",
         "timers",
         "type_options",
@@ -188,6 +189,9 @@ class State:
         self.units_left = 0
 
         self.calendar_offset_ms = 0  # Calendar time minus wall time.
+        # The term and the index of one of the first entries of each recent term. With these, a node
+        # that receives a snapshot can tell whether the snapshot continues its own history.
+        self.term_starts: tuple[tuple[int, int], ...] = ()
         self.machine_version = 1  # The state machine version in use: see `versions.py`.
         self.spaces: dict[str, Space] = {}
         self.kinds = Kinds()

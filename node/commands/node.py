@@ -10,7 +10,7 @@ import click
 
 from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.errors import ConfigurationError
-from quorate.cluster.settings import ELECTION_SECONDS, LOG_BYTES, ReplicaSettings
+from quorate.cluster.settings import ELECTION_SECONDS, LOG_BYTES, SCRUB_SECONDS, ReplicaSettings
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
@@ -102,6 +102,14 @@ from quorate.node.runtime import run
     help="Bytes of new log entries after which the node takes a snapshot and removes old entries.",
 )
 @option(
+    "--scrub-seconds",
+    variable="QUORATE_SCRUB_SECONDS",
+    type=Number(1, SECONDS_MAX),
+    default=SCRUB_SECONDS,
+    show_default=True,
+    help="How often the node reads all its files, and repairs those that are damaged.",
+)
+@option(
     "--lease-seconds",
     variable="QUORATE_LEASE_SECONDS",
     type=Number(LEASE_SECONDS_MIN, SECONDS_MAX),
@@ -141,6 +149,10 @@ def node(*, node_id: str, log_level: str, **options: Any) -> int:
     return run(run_node(_settings(node_id, **options)))
 
 
+# The options that are passed on unchanged, as the fields of `ReplicaSettings` with the same names.
+_REPLICA_OPTIONS = ("snapshot_bytes", "scrub_seconds", "lease_seconds", "election_seconds")
+
+
 def _settings(
     node_id: str,
     *,
@@ -152,23 +164,21 @@ def _settings(
     tls_cert: str | None,
     tls_key: str | None,
     tls_ca: str | None,
-    snapshot_bytes: int,
-    lease_seconds: float,
-    election_seconds: float,
     reports: Path | None,
     backups: BackupSettings | None,
     memory_bytes_max: int | None,
     allowed_hosts: str,
-    **http_security: Path | None,
+    **others: Any,
 ) -> NodeSettings:
     """The settings that the options describe."""
+    tuning = {name: others.pop(name) for name in _REPLICA_OPTIONS}
     raft_addresses = _members_with(node_id, members)
     http_address = parse_address(http)
     secret = read_secret(secret_file)
     bind = parse_address(raft_bind or raft_addresses[node_id])
     tls = parse_tls(tls_cert, tls_key, tls_ca)
     refuse_open_bind({"--http": http_address, "--raft-bind": bind}, is_proved=bool(secret or tls))
-    gate, https = node_security(node_id, secret, http_address, **http_security)
+    gate, https = node_security(node_id, secret, http_address, **others)
     return NodeSettings(
         replica=ReplicaSettings(
             node_id=node_id,
@@ -178,9 +188,7 @@ def _settings(
             raft_bind=raft_bind,
             secret=secret,
             tls=tls,
-            snapshot_bytes=snapshot_bytes,
-            lease_seconds=lease_seconds,
-            election_seconds=election_seconds,
+            **tuning,
             memory_bytes_max=memory_bytes_max or memory_bytes_default(),
         ),
         http=http_address,

@@ -74,6 +74,9 @@ class MemoryStorage:
     def remove(self, name: str) -> None:
         self._files.pop(name, None)
 
+    def drop_cached(self, name: str) -> None:
+        """Do nothing: there is no disk behind the memory."""
+
     def path(self, name: str) -> str:
         return f"{self._path / name} (in memory)"
 

@@ -213,6 +213,9 @@ class SimulatedStorage:
     def remove(self, name: str) -> None:
         self._disk.remove(name)
 
+    def drop_cached(self, name: str) -> None:
+        """Do nothing: damage to a simulated disk is visible at once."""
+
     def path(self, name: str) -> str:
         return f"{self._host}:{name}"
 

@@ -34,6 +34,7 @@ HEADER = (
     *("newest_number", "newest_place", "newest_token"),
     *("memory_bytes_max", "bytes_used", "bytes_ended", "machine_version"),
     "calendar_offset_ms",
+    "term_starts",
 )
 # Fields that are derived or stored separately. They must be the last fields of their records.
 _FOLLOWS = ("run", "timer", "timeout", "seat")

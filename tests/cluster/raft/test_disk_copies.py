@@ -151,10 +151,74 @@ def asks_for_a_vote(stand: Stand, *, term: int, log_index: int) -> bool:
 
 
 def test_an_older_copy_votes_only_for_members_that_have_what_it_once_held(node: Stand) -> None:
-    tell(node, Held(1, 1, 5))
+    tell(node, Held(1, 1, 5), end=(1, 5))
+    tell(node, Held(1, 1, 5), end=(1, 4), by="node3")
 
     assert not asks_for_a_vote(node, term=2, log_index=4)
     assert asks_for_a_vote(node, term=3, log_index=5)
+
+
+def test_an_older_copy_does_not_vote_until_every_member_has_reported(node: Stand) -> None:
+    tell(node, Held(1, 1, 5), by="node3")
+    node.passes(3_600)
+    assert node.engine.waits_for == ("node2",)
+    assert not asks_for_a_vote(node, term=2, log_index=9)
+
+    tell(node, NOTHING)
+
+    assert node.engine.waits_for == ()
+    assert asks_for_a_vote(node, term=3, log_index=9)
+
+
+def test_an_older_copy_votes_as_if_it_had_the_newest_reported_log(node: Stand) -> None:
+    """What the members remember of the disk may be seconds older than what it really had."""
+    tell(node, Held(1, 1, 5), end=(1, 6), by="node3")
+    tell(node, Held(1, 1, 5), end=(1, 9))
+
+    assert not asks_for_a_vote(node, term=2, log_index=6)
+
+
+def test_an_older_copy_still_knows_it_after_a_restart(tmp_path: Path) -> None:
+    storage = Directory(tmp_path)
+    memory = recall(storage, DISK, start="a")
+    memory.doubt(is_in_doubt=True)
+    disk_records.save(storage, memory.pack())
+
+    assert recall(storage, DISK, start="b").is_in_doubt
+
+
+def test_an_operator_can_end_the_wait_for_a_member(node: Stand) -> None:
+    tell(node, Held(1, 1, 20), by="node3")
+
+    node.engine.continue_without("node2")
+
+    assert not asks_for_a_vote(node, term=node.engine.term + 1, log_index=8)
+    assert asks_for_a_vote(node, term=node.engine.term + 1, log_index=9)
+
+
+def test_an_order_to_continue_does_not_count_for_a_later_wait(node: Stand) -> None:
+    node.engine.continue_without("node2")
+
+    tell(node, Held(1, 1, 5), by="node3")
+
+    assert node.engine.waits_for == ("node2",)
+
+
+def test_an_older_copy_waits_for_the_only_member_that_has_its_entries(node: Stand) -> None:
+    tell(node, Held(1, 1, 5), end=(1, 3), by="node3")
+    tell(node, Held(1, 1, 5))
+
+    node.engine.peer_disconnected("node2")
+
+    assert node.engine.waits_for == ("node2",)
+
+
+def test_an_older_copy_does_not_wait_for_a_member_that_cannot_report(node: Stand) -> None:
+    node.engine.cannot_tell("node2")
+
+    tell(node, Held(1, 1, 5), by="node3")
+
+    assert asks_for_a_vote(node, term=2, log_index=9)
 
 
 def test_an_older_copy_does_not_stand_before_it_has_caught_up(node: Stand) -> None:
@@ -181,6 +245,7 @@ def test_a_log_that_a_newer_leader_cut_is_no_older_copy(node: Stand) -> None:
 
 def test_a_vote_that_the_disk_may_have_forgotten_is_not_given_again(node: Stand) -> None:
     tell(node, NOTHING, term=4)
+    tell(node, NOTHING, term=4, by="node3")
 
     assert node.engine.term == 4
     assert not asks_for_a_vote(node, term=4, log_index=9)
@@ -209,7 +274,7 @@ def test_what_no_member_has_is_waited_for_no_longer(
 
     tell(node, Held(1, 1, 5), end=(1, 4), by="node3")
 
-    assert not node.engine.is_behind_itself
+    assert asks_for_a_vote(node, term=2, log_index=4)
     assert "no member has entry 5 of term 1" in caplog.text
 
 

@@ -14,6 +14,7 @@ NUMBERS = (
         "grace_until_ms",
         "machine_version",
         "calendar_offset_ms",
+        "term_starts",
         "memory_bytes_max",
         "newest_number",
         "newest_place",

@@ -4,7 +4,7 @@ from quorate.cluster.state_machine import commands, queries, queue_commands
 from quorate.cluster.state_machine.commands import BeginTerm, Command, Report, Submit
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control import queries as flow_queries
-from quorate.cluster.state_machine.machine import _COMMANDS, _QUERIES, StateMachine
+from quorate.cluster.state_machine.machine import _COMMANDS, _QUERIES, TERMS_MAX, StateMachine
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.queries import GetTask, Query
@@ -130,3 +130,17 @@ def test_the_hash_is_a_chain():
     two.seal(b"a", b"")
 
     assert one.state_hash != two.state_hash
+
+
+def test_the_starts_of_recent_terms_are_recorded_from_version_4_on():
+    machine = StateMachine()
+    apply(machine, commands.RaiseVersion(3), index=2, term=1)
+    apply(machine, commands.RaiseVersion(4), index=4, term=2)
+    assert machine.state.term_starts == ()
+
+    for term in range(3, 4 + TERMS_MAX):
+        apply(machine, index=10 * term, term=term)
+        apply(machine, index=10 * term + 1, term=term)
+
+    expected = [(term, 10 * term - 1) for term in range(4, 4 + TERMS_MAX)]
+    assert list(machine.state.term_starts) == expected

@@ -1,0 +1,151 @@
+"""Finds and repairs damaged files while the node runs, so that its disk is whole when it is needed.
+
+The state in memory does not depend on the files, so a repair needs no other node. A damaged
+snapshot is replaced by a new one. A damaged log segment is deleted, after a new snapshot and a new
+segment have replaced everything in it. Until a repair is complete, the node would refuse to start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Executor
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Protocol
+
+from quorate.cluster.errors import StorageError
+from quorate.cluster.raft import disk_records, identity
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.raft.segments import Checksum
+from quorate.cluster.raft.storage import Storage, body_of
+from quorate.cluster.snapshots import file
+from quorate.cluster.snapshots.copies import SnapshotCopy
+
+logger = logging.getLogger(__name__)
+
+BYTES_PER_SECOND = 20 * 1024 * 1024  # How fast files are read, so that the log's syncs stay fast.
+
+
+class Owner(Protocol):
+    """The node's snapshots: see `compaction.Snapshots`."""
+
+    def kept(self, index: int) -> AbstractAsyncContextManager[SnapshotCopy]: ...
+
+    async def cut_before(self, index: int) -> None: ...
+
+    def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
+
+
+class Scrubber:
+    """Reads all files of the data directory at intervals, and repairs those that are damaged."""
+
+    def __init__(
+        self, owner: Owner, driver: Driver, storage: Storage, thread: Executor, seconds: float
+    ) -> None:
+        self._owner = owner
+        self._driver = driver
+        self._engine = driver.engine
+        self._log = driver.engine.log
+        self._storage = storage
+        self._thread = thread
+        self._seconds = seconds
+        self._loop = asyncio.get_running_loop()
+        self._next_at = self._loop.time() + seconds
+        self._task: asyncio.Task[None] | None = None
+        self.damage_found = 0  # How many damaged files were found since the node started.
+
+    def look(self) -> None:
+        """Begin to check the files if that is due. Called often."""
+        if self._loop.time() >= self._next_at and (self._task is None or self._task.done()):
+            self._next_at = self._loop.time() + self._seconds
+            self._task = self._owner.run(self._scrub())
+
+    def hurry(self) -> None:
+        """Check the files as soon as possible, because one of them could not be read."""
+        self._next_at = self._loop.time()
+
+    def found(self, what: object) -> None:
+        """Count and log that a file is damaged."""
+        self.damage_found += 1
+        logger.warning("%s. The node repairs this from its memory; check the disk", what)
+
+    async def _scrub(self) -> None:
+        for step in (self._check_small_files, self._check_log, self._check_snapshot):
+            try:
+                await step()
+            except (StorageError, OSError) as error:
+                logger.error("cannot repair the data directory: %s", error)  # noqa: TRY400
+
+    async def _check_small_files(self) -> None:
+        storage, memory = self._storage, self._engine.memory
+        if not await self._on_thread(lambda: self._has_checksum(identity.FILE)):
+            self.found(f"{storage.path(identity.FILE)} is damaged")
+            own = identity.Identity(memory.node_id, memory.incarnation)
+            await self._on_thread(lambda: identity.write(storage, own))
+        if not await self._on_thread(lambda: self._has_checksum(disk_records.FILE)):
+            self.found(f"{storage.path(disk_records.FILE)} is damaged")
+            memory.is_changed = True
+
+    def _has_checksum(self, name: str) -> bool:
+        try:
+            self._storage.drop_cached(name)
+            return body_of(self._storage.read(name)) is not None
+        except OSError:
+            return False
+
+    async def _check_log(self) -> None:
+        for name, written in list(self._log.checksums.items()):
+            # A segment that is no longer listed was deleted while it was read.
+            if not await self._is_whole(name, written) and name in self._log.checksums:
+                self.found(f"{self._storage.path(name)} is damaged")
+                await self._replace_log()
+                return
+
+    async def _is_whole(self, name: str, written: Checksum) -> bool:
+        read = Checksum()
+
+        def read_on() -> Checksum:
+            size = min(file.READ_BYTES, written.size - read.size)
+            return read.extended(self._storage.read_at(name, read.size, size))
+
+        try:
+            await self._on_thread(lambda: self._storage.drop_cached(name))
+            while (further := await self._on_thread(read_on)) != read:
+                await asyncio.sleep((further.size - read.size) / BYTES_PER_SECOND)
+                read = further
+        except OSError:
+            return False
+        return read == written
+
+    async def _replace_log(self) -> None:
+        """Replace all segments by a new one and a snapshot."""
+        index = self._engine.applied_index
+        segment = self._log.restate(index)
+        self._driver.wake()
+        moved = asyncio.Event()
+        while not any(name >= segment for name in list(self._log.checksums)):
+            moved.clear()
+            self._driver.after_tick(moved.set)
+            await moved.wait()
+        self._log.supersede(segment, index)
+        await self._owner.cut_before(index)
+        logger.info("the log is repaired")
+
+    async def _check_snapshot(self) -> None:
+        """Read the newest snapshot. If it is damaged or missing, `kept` takes another one."""
+        if self._log.first_index <= 1 and not file.names(self._storage):
+            return
+        try:
+            await self._read_snapshot()
+        except StorageError:
+            await self._read_snapshot()
+
+    async def _read_snapshot(self) -> None:
+        async with self._owner.kept(self._log.first_index) as copy:
+            await self._on_thread(lambda: self._storage.drop_cached(copy.name))
+            async for part in copy.parts():
+                await asyncio.sleep(len(part) / BYTES_PER_SECOND)
+
+    async def _on_thread(self, work: Callable[[], Any]) -> Any:
+        return await self._loop.run_in_executor(self._thread, work)
