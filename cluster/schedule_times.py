@@ -2,40 +2,31 @@
 
 The state machine must not use this module, because its results depend on the host's time zone data.
 
-The cronsim library interprets the expressions as Debian's cron does. When daylight saving time
-ends, one hour occurs twice. A schedule with a fixed minute and hour is due only in the first of
-these two hours. If its minute or hour field begins with `*`, it is due in both. When daylight
-saving time begins, one hour is skipped. A schedule with a fixed time in that hour is due right
-after it.
+When daylight saving time ends, one hour occurs twice. A schedule with a fixed minute and hour is
+due only in the first of these two hours. If its minute or hour field begins with `*`, it is due in
+both. When daylight saving time begins, one hour is skipped. A schedule with a fixed time in that
+hour is due right after it. These are the rules of Debian's cron.
+
+Nodes run this on their event loop. So the search for one due time passes whole months and whole
+skipped hours in one step, and takes about a millisecond even if it finds nothing.
 """
 
 from __future__ import annotations
 
-import re
+from bisect import bisect_right
 from collections.abc import Iterator
-from datetime import datetime, timedelta, tzinfo
+from datetime import MAXYEAR, datetime, timedelta
 from functools import lru_cache
 from heapq import merge
 from itertools import count, takewhile
 from zoneinfo import ZoneInfo
 
-from cronsim import CronSim, CronSimError
-
+from quorate.cluster.cron import Cron, parse
 from quorate.cluster.state_machine.schedules.records import Timing
 
-_ALIASES = {
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-    "@monthly": "0 0 1 * *",
-    "@weekly": "0 0 * * 0",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@hourly": "0 * * * *",
-}
-# Matches a range that ends on Sunday. cronsim would read "-sun" as "-0", so it is replaced by "-7".
-_UNTIL_SUNDAY = re.compile(r"-sun\b", re.IGNORECASE)
+_MINUTE = timedelta(minutes=1)
 _MINUTE_MS = 60_000
-_YEARS_MAX = 50  # How far ahead to search for a matching date. cronsim has the same limit.
+_YEARS_MAX = 50  # How far ahead to search for a matching date.
 
 
 def moments(timing: Timing, *, after_ms: int) -> Iterator[int]:
@@ -77,15 +68,14 @@ def check_cron(expression: str) -> None:
     Raises:
         ValueError: it is invalid, or matches no date within 50 years.
     """
-    _parse(expression)
     if next(_of_cron(expression, zone_of("UTC"), 0), None) is None:
         raise ValueError("it matches no date")
 
 
 def _of_cron(expression: str, zone: ZoneInfo, after_ms: int) -> Iterator[int]:
-    fields, seconds = _parse(expression)
+    seconds = parse(expression).seconds
     minute = after_ms // _MINUTE_MS - 1
-    while (following := _next_minute(fields, zone, minute)) is not None:
+    while (following := _next_minute(expression, zone, minute)) is not None:
         minute = following
         for second in seconds:
             moment_ms = minute * _MINUTE_MS + second * 1_000
@@ -93,78 +83,71 @@ def _of_cron(expression: str, zone: ZoneInfo, after_ms: int) -> Iterator[int]:
                 yield moment_ms
 
 
-@lru_cache(maxsize=1_024)
-def _parse(expression: str) -> tuple[str, tuple[int, ...]]:
-    """Split *expression* into a five-field cron string and the seconds that it matches.
-
-    The seconds are handled here, because cronsim applies the rules for repeated and skipped hours
-    only to expressions with five fields.
-    """
-    written = _ALIASES.get(expression.strip().lower(), expression)
-    written = _UNTIL_SUNDAY.sub("-7", written)
-    try:
-        seconds = CronSim(written, datetime(2000, 1, 1)).seconds  # noqa: DTZ001 - not used.
-    except CronSimError as error:
-        raise ValueError(str(error)) from None
-    return " ".join(written.split()[-5:]), tuple(sorted(seconds))
-
-
 @lru_cache(maxsize=16_384)  # Cached, because many schedules use the same expression.
-def _next_minute(fields: str, zone: ZoneInfo, minute: int) -> int | None:
+def _next_minute(expression: str, zone: ZoneInfo, minute: int) -> int | None:
     """The next match after *minute*, in minutes since 1970; None if there is none for 50 years."""
-    now = datetime.fromtimestamp(minute * 60, zone)
-    minutes, hours, *_ = fields.split()
+    cron = parse(expression)
     try:
-        if "*" in (minutes[0], hours[0]):
-            return _next_shown(fields, now, minute)
-        # During an hour that is repeated, cronsim may return a time that has already passed.
-        for moment in CronSim(fields, now):
-            following = int(moment.timestamp()) // 60
-            if following > minute:
-                return following
+        now = datetime.fromtimestamp(minute * 60, zone)
+        repeated = -_clock_change(now)
+        if cron.is_fixed or not repeated:
+            return _first_after(minute, _local_times(cron, now), fold=0)
+        # When clocks are set back, some local times occur twice. Search both occurrences, and take
+        # the earlier match.
+        passes = [
+            _first_after(minute, _local_times(cron, now - repeated), fold=fold) for fold in (0, 1)
+        ]
+        return min((each for each in passes if each is not None), default=None)
     except (OverflowError, ValueError):  # Python's calendar ends with the year 9999.
-        pass
-    return None
+        return None
 
 
-def _next_shown(fields: str, now: datetime, minute: int) -> int | None:
-    """The next minute whose local time matches the cron *fields*.
-
-    cronsim is called without a time zone, because with a time zone it misses matches after a
-    daylight saving change of half an hour.
-    """
-    shown = now.replace(tzinfo=None)
-    repeated = _offset(now, fold=0) - _offset(now, fold=1)
-    if not repeated:
-        return _first_shown(fields, shown, now.tzinfo, 0, minute)
-    # When clocks are set back, some local times occur twice. Search both occurrences, and take the
-    # earlier match.
-    passes = (_first_shown(fields, shown - repeated, now.tzinfo, fold, minute) for fold in (0, 1))
-    return min((each for each in passes if each is not None), default=None)
-
-
-def _offset(moment: datetime, *, fold: int) -> timedelta:
-    return moment.replace(fold=fold).utcoffset() or timedelta()
-
-
-def _first_shown(
-    fields: str, after: datetime, zone: tzinfo | None, fold: int, minute: int
-) -> int | None:
-    """Return the first minute after *minute* whose local time matches *fields*.
-
-    The search starts at the local time *after*. *minute* and the result are in minutes since 1970.
-    """
-    for shown in CronSim(fields, after):
-        # Limit the search, because every match might fall into an hour that daylight saving time
-        # skips.
-        if shown.year > after.year + _YEARS_MAX:
-            break
-        moment = shown.replace(tzinfo=zone, fold=fold)
-        following = int(moment.timestamp()) // 60
-        is_skipped = datetime.fromtimestamp(following * 60, zone).replace(tzinfo=None) != shown
-        if following > minute and not is_skipped:
+def _first_after(minute: int, local_times: Iterator[datetime], *, fold: int) -> int | None:
+    for local_time in local_times:
+        following = int(local_time.replace(fold=fold).timestamp()) // 60
+        if following > minute:
             return following
     return None
+
+
+def _local_times(cron: Cron, after: datetime) -> Iterator[datetime]:
+    """Yield the local times at which *cron* is due, from the minute that follows *after*."""
+    for hour in _hours(cron, after):
+        minutes = cron.minutes
+        if hour <= after:
+            minutes = minutes[bisect_right(minutes, after.minute) :]
+        if not cron.is_fixed and all(
+            _is_skipped(hour.replace(minute=each)) for each in minutes[:1] + minutes[-1:]
+        ):
+            continue
+        for minute in minutes:
+            local_time = hour.replace(minute=minute)
+            while cron.is_fixed and _is_skipped(local_time):
+                local_time += _MINUTE
+            if not _is_skipped(local_time):
+                yield local_time
+
+
+def _hours(cron: Cron, since: datetime) -> Iterator[datetime]:
+    """Yield the start of each local hour that matches, from the one that contains *since*."""
+    first = (since.year, since.month, since.day, since.hour)
+    for year in range(since.year, min(since.year + _YEARS_MAX, MAXYEAR) + 1):
+        for month in cron.months:
+            for day in cron.days_in(year, month) if (year, month) >= first[:2] else ():
+                for hour in cron.hours if (year, month, day) >= first[:3] else ():
+                    if (year, month, day, hour) >= first:
+                        yield datetime(year, month, day, hour, tzinfo=since.tzinfo)
+
+
+def _is_skipped(local_time: datetime) -> bool:
+    return _clock_change(local_time) > timedelta()
+
+
+def _clock_change(local_time: datetime) -> timedelta:
+    """How far the clocks go forward, if they skip *local_time* or (negative) repeat it; else 0."""
+    before, after = local_time.replace(fold=0).utcoffset(), local_time.replace(fold=1).utcoffset()
+    assert before is not None and after is not None, "local times have a time zone"  # noqa: PT018
+    return after - before
 
 
 def _distinct(found: Iterator[int]) -> Iterator[int]:

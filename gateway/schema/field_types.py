@@ -10,7 +10,7 @@ seconds to integer milliseconds, fractions to thousandths.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -21,6 +21,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 Schema = Mapping[str, object]
 
+_SHOWN_CHARACTERS_MAX = 64
 _DECIMAL = re.compile(r"\d{1,12}(?:\.\d{1,9})?", re.ASCII)
 _WHOLE = re.compile(r"\d{1,19}", re.ASCII)
 
@@ -57,6 +58,30 @@ def refused(message: str) -> Invalid:
     return Invalid(("", message))
 
 
+def shown(value: object) -> str:
+    """The beginning of `repr(value)`, for an error message. It is quick even for a huge value."""
+    written = ""
+    for piece in _pieces(value):
+        written += piece
+        if len(written) >= _SHOWN_CHARACTERS_MAX:
+            break
+    return written[:_SHOWN_CHARACTERS_MAX]
+
+
+def _pieces(value: object) -> Iterator[str]:
+    if not isinstance(value, list | dict):
+        yield repr(value[:_SHOWN_CHARACTERS_MAX] if isinstance(value, str | bytes) else value)
+        return
+    yield "[" if isinstance(value, list) else "{"
+    for place, item in enumerate(value):
+        yield ", " if place else ""
+        yield from _pieces(item)
+        if isinstance(value, dict):
+            yield ": "
+            yield from _pieces(value[item])
+    yield "]" if isinstance(value, list) else "}"
+
+
 def text(*, characters_max: int, characters_min: int = 1) -> Check[str]:
     """A string of any characters, within the length limits."""
 
@@ -82,7 +107,7 @@ def name(*, characters_max: int = 128) -> Check[str]:
             return value
         raise refused(
             f"must be 1 to {characters_max} letters, digits, '.', '_', ':' or '-', "
-            f"and begin with a letter or digit, not {value!r:.64}"
+            f"and begin with a letter or digit, not {shown(value)}"
         )
 
     return Check(read, {"type": "string", "pattern": f"^{written}$"})
@@ -96,7 +121,7 @@ def integer(least: int, most: int) -> Check[int]:
             value = int(value)
         if type(value) is int and least <= value <= most:
             return value
-        raise refused(f"must be an integer from {least} to {most}, not {value!r:.64}")
+        raise refused(f"must be an integer from {least} to {most}, not {shown(value)}")
 
     return Check(read, {"type": "integer", "minimum": least, "maximum": most})
 
@@ -111,7 +136,7 @@ def thousandths(least: float, most: float) -> Check[int]:
             and least <= value <= most
         ):
             return round(value * 1000)
-        raise refused(f"must be a number from {least:,g} to {most:,.12g}, not {value!r:.64}")
+        raise refused(f"must be a number from {least:,g} to {most:,.12g}, not {shown(value)}")
 
     return Check(read, {"type": "number", "minimum": least, "maximum": most})
 
@@ -125,7 +150,7 @@ def one_of(choices: Mapping[str, T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str) and value in choices:
             return choices[value]
-        raise refused(f"must be one of {', '.join(choices)}, not {value!r:.64}")
+        raise refused(f"must be one of {', '.join(choices)}, not {shown(value)}")
 
     return Check(read, {"type": "string", "enum": list(choices)})
 
@@ -209,7 +234,7 @@ def decimal_text(check: Check[T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str):
             if not _DECIMAL.fullmatch(value):
-                raise refused(f"must be a number such as 5 or 0.25, not {value!r:.64}")
+                raise refused(f"must be a number such as 5 or 0.25, not {shown(value)}")
             value = float(value)
         return check.read(value)
 
@@ -222,7 +247,7 @@ def integer_text(check: Check[T]) -> Check[T]:
     def read(value: object) -> T:
         if isinstance(value, str):
             if not _WHOLE.fullmatch(value):
-                raise refused(f"must be a whole number such as 50, not {value!r:.64}")
+                raise refused(f"must be a whole number such as 50, not {shown(value)}")
             value = int(value)
         return check.read(value)
 
@@ -236,7 +261,7 @@ def _anything(value: object) -> object:
 def _boolean(value: object) -> bool:
     if isinstance(value, bool):
         return value
-    raise refused(f"must be true or false, not {value!r:.64}")
+    raise refused(f"must be true or false, not {shown(value)}")
 
 
 def _string(value: object) -> str:
@@ -248,14 +273,14 @@ def _string(value: object) -> str:
 def _uuid(value: object) -> str:
     if isinstance(value, str) and (canonical := normalized(value)):
         return canonical
-    raise refused(f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {value!r:.64}")
+    raise refused(f"must be a UUID like 01890a5d-ac96-774b-bcce-b302099a8057, not {shown(value)}")
 
 
 def _instant(value: object) -> int:
     unix_ms = timestamps.parse(value) if isinstance(value, str) else None
     if unix_ms is not None:
         return unix_ms
-    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {value!r:.64}"
+    said = f"must be an RFC 3339 time like 2030-01-31T12:00:00Z, not {shown(value)}"
     missing = timestamps.missing_part(value) if isinstance(value, str) else None
     raise refused(f"{said}: there is no {missing}" if missing else said)
 

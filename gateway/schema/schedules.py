@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.memory.sizes import definition_bytes
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
@@ -26,22 +27,33 @@ from quorate.gateway.wire.ids import new_id
 EXPRESSIONS_MAX = 16
 NEXT_SHOWN = 5  # How many of the next due times a response shows.
 _EVERY_SECONDS_MIN = 1
+_CRON_CHARACTERS_MAX = 255
 
-_cron_text = field_types.text(characters_max=255)
+_cron_text = field_types.text(characters_max=_CRON_CHARACTERS_MAX)
 _cron_list = field_types.list_of(_cron_text, items_min=1, items_max=EXPRESSIONS_MAX)
 
 
 def _read_cron(value: object) -> tuple[str, ...]:
     expressions = _cron_list(value) if isinstance(value, list) else (_cron_text(value),)
-    for expression in expressions:
-        try:
-            check_cron(expression)
-        except ValueError as error:
-            raise field_types.refused(
-                "must be a cron expression such as '0 9 * * mon-fri', with five fields, or six "
-                f"with the seconds first, not {expression!r:.64}: {error}"
-            ) from None
-    return expressions
+    return tuple(map(_as_stored, expressions))
+
+
+def _as_stored(expression: str) -> str:
+    """Check *expression*, and return it in a form that nodes of every version read alike."""
+    try:
+        check_cron(expression)
+    except ValueError as error:
+        raise field_types.refused(
+            "must be a cron expression such as '0 9 * * mon-fri', with five fields, or six "
+            f"with the seconds first, not {expression!r:.64}: {error}"
+        ) from None
+    stored = without_wrapping(expression)
+    if len(stored) > _CRON_CHARACTERS_MAX:
+        raise field_types.refused(
+            f"has {len(stored)} characters once its ranges that wrap are split in two, "
+            f"the limit is {_CRON_CHARACTERS_MAX}"
+        )
+    return stored
 
 
 _zone_text = field_types.text(characters_max=255)
@@ -52,7 +64,7 @@ def _read_zone(value: object) -> str:
         return zone_of(_zone_text(value)).key
     except ValueError:
         raise field_types.refused(
-            f"must be a time zone such as Europe/Berlin, not {value!r:.64}"
+            f"must be a time zone such as Europe/Berlin, not {field_types.shown(value)}"
         ) from None
 
 
@@ -257,12 +269,15 @@ def _task(definition: Definition) -> dict[str, object]:
     return {"type": kind.type, "data": Stored(definition.payload, kind.content_type), **given}
 
 
+def is_unplanned(view: ScheduleView) -> bool:
+    """Whether `schedule` must compute the next due times, which can take 20 ms."""
+    return not (view.is_paused or view.moments or view.is_last_known)
+
+
 def _next(view: ScheduleView) -> Sequence[int]:
     """The next due times. If the leader has not computed them yet, this node computes them."""
-    if view.is_paused:
-        return ()
-    if view.moments or view.is_last_known:
-        return view.moments[:NEXT_SHOWN]
+    if not is_unplanned(view):
+        return () if view.is_paused else view.moments[:NEXT_SHOWN]
     try:
         found: Iterable[int] = moments(view.definition.timing, after_ms=view.after_ms)
         return tuple(islice(found, NEXT_SHOWN))

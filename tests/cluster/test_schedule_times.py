@@ -10,6 +10,7 @@ import pytest
 
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.schedules.records import Timing
+from tests.steps import counting_steps
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -57,6 +58,35 @@ def test_a_time_that_is_skipped_runs_at_the_first_valid_moment(seconds: str, sec
 
 def test_times_that_clocks_always_skip_have_no_moment() -> None:
     assert due("*/10 2 * 3 0L", after="2027-01-01T00:00+01:00") == []
+
+
+def test_sixteen_expressions_that_clocks_always_skip_take_few_steps() -> None:
+    expressions = [f"*,{minute} 2 * 3 0L" for minute in range(16)]
+
+    with counting_steps() as steps:
+        found = due(*expressions, after="2027-01-02T00:00+01:00")
+
+    assert found == []
+    assert steps.total < 40_000
+
+
+def test_an_expression_that_matches_no_date_is_refused_in_few_steps() -> None:
+    with counting_steps() as steps, pytest.raises(ValueError, match="matches no date"):
+        check_cron("* * */20 * 2L,3L,4L")
+
+    assert steps.total < 15_000
+
+
+def test_a_range_of_hours_may_pass_midnight() -> None:
+    found = due("0 23-1 * * *", after="2027-06-01T12:00+02:00", count=4)
+
+    assert [each[:8] for each in found] == ["06-01T23", "06-02T00", "06-02T01", "06-02T23"]
+
+
+def test_from_sunday_to_sunday_is_one_day() -> None:
+    found = due("0 0 * * sun-sun", after="2027-06-01T12:00+02:00")
+
+    assert [each[:5] for each in found] == ["06-06", "06-13", "06-20"]
 
 
 def test_every_hour_runs_in_both_of_the_repeated_hours() -> None:
@@ -111,10 +141,15 @@ def test_the_calendar_ends() -> None:
 @pytest.mark.parametrize(
     ("expression", "said"),
     [
-        ("* * * *", "Wrong number of fields"),
-        ("61 * * * *", "Bad minute"),
-        ("@reboot", "Wrong number of fields"),
-        ("0 0 31 2 *", "Bad day-of-month"),
+        ("* * * *", "it has 4 fields"),
+        ("61 * * * *", "the minute must be from 0 to 59, not '61'"),
+        ("0 0 * * mon-fry", "the weekday must be from 0 to 7 or from sun to sat, not 'fry'"),
+        ("*/0 * * * *", "the step of the minute must be a number from 1, not '0'"),
+        ("0 0 * * 1#6", "the number after # must be from 1 to 5, not '6'"),
+        ("0 0 ? * mon", r"write \* instead of \?"),
+        ("0 0 28-4/2 * *", "write two ranges, such as 28-31/2,1-4/2"),
+        ("@reboot", "the names are @yearly, "),
+        ("0 0 31 2 *", "it matches no date"),
         ("* * */20 * 1L", "it matches no date"),
     ],
 )

@@ -217,8 +217,13 @@ async def test_a_page_of_large_schedules_is_shorter(http: aiohttp.ClientSession)
             {"cron": "0 25 * * *"},
             (
                 "cron: must be a cron expression such as '0 9 * * mon-fri', with five fields, "
-                "or six with the seconds first, not '0 25 * * *': Bad hour"
+                "or six with the seconds first, not '0 25 * * *': "
+                "the hour must be from 0 to 23, not '25'"
             ),
+        ),
+        (
+            {"cron": "0 " + "22-2," * 40 + "1 * * *"},
+            "cron: has 409 characters once its ranges that wrap are split in two, the limit is 255",
         ),
         ({"cron": []}, "cron: must have 1 to 16 items, has 0"),
         ({"cron": 5}, "cron: must be a string"),
@@ -259,3 +264,13 @@ async def test_moments_are_counted_in_the_metrics(http: aiohttp.ClientSession, n
     assert float(lines['quorate_schedules{status="active"}']) >= 1
     assert float(lines['quorate_schedule_moments_total{outcome="submitted"}']) >= 1
     assert float(lines['quorate_schedule_moments_total{outcome="missed"}']) >= 0
+
+
+async def test_ranges_that_wrap_are_stored_as_older_nodes_read_them(http, name) -> None:
+    body = WEEKDAYS | {"cron": ["0 22-2 * nov-feb fri-mon", "0 9 * * sun-sun"]}
+
+    _, created = await put(http, name, **body)
+    _, again = await put(http, name, **body)
+
+    assert created["cron"] == ["0 22-23,0-2 * nov-dec,jan-feb fri-sat,sun-mon", "0 9 * * sun"]
+    assert again["change"] == "none"

@@ -108,7 +108,7 @@ def test_two_schedules_of_one_name_are_refused(module: Callable[[str], str]) -> 
         (None, {}, "needs either a cron expression or `every`"),
         ("@daily", {"every": 5}, "needs either a cron expression or `every`"),
         ("@daily", {"evry": 5}, "unknown options of a schedule: evry"),
-        ("61 * * * *", {}, "invalid cron expression '61 \\* \\* \\* \\*': Bad minute"),
+        ("61 * * * *", {}, "invalid cron expression '61 \\* \\* \\* \\*': the minute must"),
         ("@daily", {"timezone": "Mars"}, "unknown time zone 'Mars'"),
         (
             "@daily",

@@ -1,0 +1,216 @@
+"""Reads cron expressions as Debian's cron does, with seconds, `L`, `#` and ranges that wrap.
+
+This module knows no time zones and no clocks: `schedule_times.py` turns its results into times.
+"""
+
+from __future__ import annotations
+
+import re
+from calendar import monthrange
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import NamedTuple
+
+_ALIASES = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+_RANGE = re.compile(r"([^-/]+)-([^-/]+)(?:/(.*))?")
+_LAST_DAY = re.compile(r"(lw?)(?:/0*[1-9][0-9]*)?")  # A step is allowed, and changes nothing.
+_SUNDAY = 7  # Sunday is both 0 and 7.
+_LAST = 0  # Stands for "the last" where 1 to 5 say which Monday, say, of a month is meant.
+
+
+class _Field(NamedTuple):
+    name: str
+    least: int
+    most: int
+    names: tuple[str, ...] = ()  # The names of the values, from `least` on.
+
+    def number(self, text: str) -> int:
+        if text.lower() in self.names:
+            return self.least + self.names.index(text.lower())
+        if _is_number(text) and self.least <= int(text) <= self.most:
+            return int(text)
+        if text == "?":
+            raise ValueError(f"write * instead of ? as the {self.name}")
+        named = f" or from {self.names[0]} to {self.names[-1]}" if self.names else ""
+        limits = f"from {self.least} to {self.most}{named}"
+        raise ValueError(f"the {self.name} must be {limits}, not {text!r:.32}")
+
+    def step(self, text: str | None) -> int:
+        if text is None:
+            return 1
+        if _is_number(text) and int(text) > 0:
+            return int(text)
+        raise ValueError(f"the step of the {self.name} must be a number from 1, not {text!r:.32}")
+
+
+_SECOND = _Field("second", 0, 59)
+_MINUTE = _Field("minute", 0, 59)
+_HOUR = _Field("hour", 0, 23)
+_DAY = _Field("day", 1, 31)
+_MONTH = _Field(
+    "month",
+    1,
+    12,
+    ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"),
+)
+_WEEKDAY = _Field("weekday", 0, _SUNDAY, ("sun", "mon", "tue", "wed", "thu", "fri", "sat"))
+_FIELDS = (_SECOND, _MINUTE, _HOUR, _DAY, _MONTH, _WEEKDAY)
+
+
+class Cron:
+    """The values that an expression matches, each field in ascending order."""
+
+    def __init__(self, expression: str) -> None:
+        """Raises ValueError, with a message that says what to write, if *expression* is invalid."""
+        written = _split(without_wrapping(expression).lower())
+        second, minute, hour, day, month, weekday = ["0", *written][-len(_FIELDS) :]
+        self.seconds = _numbers(_SECOND, second.split(","))
+        self.minutes = _numbers(_MINUTE, minute.split(","))
+        self.hours = _numbers(_HOUR, hour.split(","))
+        self.months = _numbers(_MONTH, month.split(","))
+        # Whether it names times of day, which are due once a day however the clocks change.
+        self.is_fixed = "*" not in (minute[0], hour[0])
+        terms = {term: _LAST_DAY.fullmatch(term) for term in day.split(",")}
+        self._days = _numbers(_DAY, [term for term, last in terms.items() if last is None])
+        self._last_days = {last[1] for last in terms.values() if last is not None}
+        self._weekdays = {each for term in set(weekday.split(",")) for each in _weekdays(term)}
+        self._needs_both = "*" in (day[0], weekday[0])
+        self._days_by_shape: dict[tuple[int, int], list[int]] = {}
+
+    def days_in(self, year: int, month: int) -> list[int]:
+        """The days of a month that match the fields for the day and the weekday."""
+        shape = monthrange(year, month)  # Months have only 28 shapes: first weekday and length.
+        if shape not in self._days_by_shape:
+            self._days_by_shape[shape] = self._days_in((shape[0] + 1) % 7, shape[1])
+        return self._days_by_shape[shape]
+
+    def _days_in(self, first_weekday: int, length: int) -> list[int]:
+        by_day = {day for day in self._days if day <= length}
+        if "l" in self._last_days:
+            by_day.add(length)
+        if "lw" in self._last_days:
+            last_weekday = (first_weekday + length - 1) % 7
+            by_day.add(length - {6: 1, 0: 2}.get(last_weekday, 0))
+        by_weekday = set()
+        for weekday, place in self._weekdays:
+            first = 1 + (weekday - first_weekday) % 7
+            day = first + 7 * ((length - first) // 7 if place == _LAST else place - 1)
+            if day <= length:
+                by_weekday.add(day)
+        return sorted(by_day & by_weekday if self._needs_both else by_day | by_weekday)
+
+
+@lru_cache(maxsize=1_024)
+def parse(expression: str) -> Cron:
+    """Read *expression*.
+
+    Raises:
+        ValueError: it is invalid. The message names the field, the value and the limits.
+    """
+    return Cron(expression)
+
+
+def without_wrapping(expression: str) -> str:
+    """Return *expression* with each range that wraps split in two: `22-2` becomes `22-23,0-2`.
+
+    Schedules are stored in this form, because Quorate 0.2.0 cannot read the other one, and takes
+    `sun-sun` for every day. An expression without such ranges is returned unchanged.
+
+    Raises:
+        ValueError: the number of fields is wrong, or a range is invalid.
+    """
+    written = _split(expression)
+    unwrapped = [
+        ",".join(_unwrapped(field, term) for term in text.split(","))
+        for field, text in zip(_FIELDS[-len(written) :], written, strict=True)
+    ]
+    return expression if unwrapped == written else " ".join(unwrapped)
+
+
+def _split(expression: str) -> list[str]:
+    name = expression.strip().lower()
+    if name.startswith("@") and name not in _ALIASES:
+        raise ValueError(f"the names are {', '.join(_ALIASES)}")
+    written = _ALIASES.get(name, expression).split()
+    if len(written) not in {len(_FIELDS) - 1, len(_FIELDS)}:
+        raise ValueError(f"it has {len(written)} fields")
+    return written
+
+
+def _unwrapped(field: _Field, term: str) -> str:
+    found = _RANGE.fullmatch(term)
+    if found is None:
+        return term
+    first, last = field.number(found[1]), _end(field, found[2])
+    if first == 0 and found[2].lower() == "sun":
+        field.step(found[3])
+        return found[1]
+    if first <= last:
+        return term
+    step = field.step(found[3])
+    if field is _DAY and step > 1:
+        raise ValueError(
+            f"months differ in length, so the steps of {term!r:.32} cannot pass the end of one:"
+            f" write two ranges, such as {first}-31/{step},1-{last}/{step}"
+        )
+    most = _SUNDAY - 1 if field is _WEEKDAY else field.most
+    period = most - field.least + 1
+    values = range(first, last + period + 1, step)
+    parts = (
+        [each for each in values if each <= most],
+        [each - period for each in values if each > most],
+    )
+    names = () if _is_number(found[1]) else field.names
+    return ",".join(_written(part, step, names, field.least) for part in parts if part)
+
+
+def _written(values: list[int], step: int, names: tuple[str, ...], least: int) -> str:
+    first, last = (names[each - least] if names else str(each) for each in (values[0], values[-1]))
+    if first == last:
+        return first
+    return f"{first}-{last}" if step == 1 else f"{first}-{last}/{step}"
+
+
+def _end(field: _Field, text: str) -> int:
+    """The end of a range. There, Sunday is the last day of the week."""
+    return _SUNDAY if field is _WEEKDAY and text.lower() == "sun" else field.number(text)
+
+
+def _numbers(field: _Field, terms: list[str]) -> list[int]:
+    return sorted({number for term in set(terms) for number in _range(field, term)})
+
+
+def _range(field: _Field, term: str) -> range:
+    span, has_step, text = term.partition("/")
+    step = field.step(text if has_step else None)
+    if span == "*":
+        return range(field.least, field.most + 1, step)
+    start, has_end, end = span.partition("-")
+    first = field.number(start)
+    last = _end(field, end) if has_end else field.most if has_step else first
+    return range(first, last + 1, step)
+
+
+def _weekdays(term: str) -> Iterator[tuple[int, int]]:
+    """Yield each weekday of *term*, from 0 to 6, with each place that it may have in a month."""
+    weekday, has_place, place = term.partition("#")
+    if has_place:
+        if not (_is_number(place) and 1 <= int(place) <= 5):
+            raise ValueError(f"the number after # must be from 1 to 5, not {place!r:.32}")
+        yield _WEEKDAY.number(weekday) % 7, int(place)
+    elif term.endswith("l") and _is_number(term[:-1]):
+        yield _WEEKDAY.number(term[:-1]) % 7, _LAST
+    else:
+        yield from ((each % 7, nth) for each in _range(_WEEKDAY, term) for nth in range(1, 6))
+
+
+def _is_number(text: str) -> bool:
+    return text.isascii() and text.isdigit()
