@@ -54,6 +54,10 @@ YOUNG_MANY = 10_000  # With at least this many new objects, the shorter interval
 YOUNG_MIN = 1_000  # With fewer new objects than this, the collection is skipped.
 # With fewer than `YOUNG_MANY` new objects, collect only once in this many intervals.
 LOOKS_MAX = 10
+# So many new objects at once are the values of a large body. They are usually freed with their
+# request, so the collection waits for up to this many intervals.
+YOUNG_HUGE = 100_000
+HUGE_LOOKS_MAX = 100
 OLD_MAX = 10_000  # If more objects than this survive, they are frozen, which takes about 20 ms.
 
 
@@ -72,10 +76,13 @@ class Tidier:
         young = gc.get_count()[0]  # Objects created since the last collection, minus freed ones.
         self.seconds = TIDY_SECONDS if young < YOUNG_MANY else BUSY_TIDY_SECONDS
         if young < YOUNG_MIN:
+            self._looks = 0
             return
         self._looks += 1
         if young < YOUNG_MANY and self._looks < LOOKS_MAX:
             return  # Wait for more objects, so that a busy node visits each object only once.
+        if young >= YOUNG_HUGE and self._looks < HUGE_LOOKS_MAX:
+            return
         self._looks = 0
         # If objects may be frozen now, run a full collection first, so that reference cycles among
         # the survivors of earlier collections are freed too.

@@ -69,7 +69,7 @@ async def list_queues(call: Call) -> Reply:
     count = response_sizes.queues_fitting(answered.value.queues)
     if count < len(answered.value.queues):
         answered = await call.service.read(replace(query, limit=count), reading)
-    queues = [_shown(call.service, view) for view in answered.value.queues]
+    queues = await turns.each(lambda view: _shown(call.service, view), answered.value.queues)
     following = queries.cursor_text(queries.QUEUES, answered.value.next)
     page = {"queues": queues, "count": len(queues), "next": following}
     return Reply(page, headers=read_headers(answered, reading))

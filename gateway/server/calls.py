@@ -37,6 +37,10 @@ T = TypeVar("T")
 
 # The size limit of each body except batches. Whitespace and escapes in JSON do not count.
 CONTENT_BYTES_MAX = 2 << 20
+# Python's parser of media types takes a tenth of a second for a header of 8 KiB.
+MEDIA_CHARACTERS_MAX = 256
+HEADER_CHARACTERS_MAX = 8_190  # The limit for one line of an HTTP header.
+PARAMETERS_MAX = 1_000  # A call's query with more parameters is refused unread.
 
 FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
 # The format of each object in a body, by the body's media type.
@@ -190,8 +194,8 @@ def _decoded(content: bytes, media: str) -> object:
 
 
 def header_of(request: web.Request) -> str:
-    """The whole Accept header, joined if it was sent in several lines; empty if it was omitted."""
-    return ",".join(request.headers.getall("Accept", []))
+    """The Accept header, or "". Several lines are joined, and cut to the length of one."""
+    return ",".join(request.headers.getall("Accept", []))[:HEADER_CHARACTERS_MAX]
 
 
 def weight(header: str, media: str) -> float:
@@ -240,6 +244,9 @@ def _media_of(request: web.Request, *, is_bulk: bool) -> str:
     given = request.headers.get("Content-Type", "").strip()
     if not given or given == Format.JSON:
         return Format.JSON
+    if len(given) > MEDIA_CHARACTERS_MAX:
+        detail = f"Content-Type has {len(given):,} characters, the limit is {MEDIA_CHARACTERS_MAX}"
+        raise Problem("unsupported_media_type", detail)
     charset = (request.charset or "utf-8").lower()
     taken = (*Format, LINES) if is_bulk else tuple(Format)
     if request.content_type in taken and charset in ("utf-8", "utf8"):
@@ -282,6 +289,10 @@ class FrameCall(Call):
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
         """
         members = called.members
+        count = len(called.extras) + (0 if operation.has_body else len(members))
+        if count > PARAMETERS_MAX:
+            said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
+            raise invalid([FieldError("", said)])
         errors: list[FieldError] = []
         path, headers, query = {}, {}, {}
         for name in operation.path_names:
@@ -290,7 +301,7 @@ class FrameCall(Call):
             if name not in HEADERS:
                 query[name] = value
             elif type(value) is str:
-                headers[name] = value
+                headers[name] = value[:HEADER_CHARACTERS_MAX]
         if not operation.has_body:
             query.update(members)
             members = {}

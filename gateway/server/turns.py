@@ -13,13 +13,16 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 RECORDS_MAX = 100  # How many records `each` converts in one iteration, which takes some 5 ms.
+SECONDS_MAX = 0.01  # If the records are large, the iteration ends after this time.
 
 
 async def each(convert: Callable[[T], R], records: Iterable[T]) -> list[R]:
-    """Convert each record, and yield to the event loop after every `RECORDS_MAX` records."""
-    converted = []
+    """Convert each record, and yield to the event loop between groups of them."""
+    clock = asyncio.get_running_loop().time
+    converted, until = [], clock() + SECONDS_MAX
     for number, record in enumerate(records, start=1):
         converted.append(convert(record))
-        if number % RECORDS_MAX == 0:
+        if number % RECORDS_MAX == 0 or clock() > until:
             await asyncio.sleep(0)
+            until = clock() + SECONDS_MAX
     return converted

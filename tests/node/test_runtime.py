@@ -6,7 +6,7 @@ import asyncio
 import gc
 import weakref
 
-from quorate.node.runtime import OLD_MAX, YOUNG_MIN, tidied
+from quorate.node.runtime import OLD_MAX, YOUNG_MIN, Tidier, tidied
 
 PATIENCE_SECONDS = 20.0
 
@@ -68,3 +68,20 @@ async def test_what_stays_is_frozen_and_thawed_at_the_end() -> None:
 
     assert gc.isenabled()
     assert gc.get_freeze_count() == 0
+
+
+def test_the_values_of_a_huge_body_are_collected_only_if_they_stay() -> None:
+    tidier = Tidier()
+    try:
+        body = [[] for _ in range(200_000)]
+
+        tidier.look()
+        at_first = gc.get_count()[0]
+        for _ in range(200):
+            tidier.look()
+        later = gc.get_count()[0]
+    finally:
+        gc.unfreeze()
+        gc.enable()
+
+    assert later < YOUNG_MIN < len(body) // 2 < at_first

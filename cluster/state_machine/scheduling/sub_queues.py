@@ -220,15 +220,21 @@ class QueuePartition(Waiter):
                 places.extend(sub_queue.lanes.values())
         return places
 
-    def best(self, types: tuple[str, ...]) -> SubQueue | None:
+    def best(self, types: dict[str, None]) -> SubQueue | None:
         """The sub-queue that holds the next task to lease, among the tasks of these *types*.
 
         If *types* is empty, tasks of all types are considered.
         """
         if self.is_paused or self.closed_gates:
             return None
-        if not types:
-            return self.heads.first
+        first = self.heads.first
+        if first is None or not types or first.type in types:
+            return first
+        if self.count < len(types):  # Go through the shorter of the two lists.
+            for sub_queue in self.heads:
+                if sub_queue.type in types:
+                    return sub_queue
+            return None
         best: SubQueue | None = None
         for type_ in types:
             best = _earlier(best, self.sub_queues.get(type_))

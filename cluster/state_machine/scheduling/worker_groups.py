@@ -57,7 +57,7 @@ class WorkerGroup:
     def __init__(self, profile: Profile, node: Node) -> None:
         self.profile = profile
         self.node = node
-        self.types = profile[2]
+        self.types: dict[str, None] = dict.fromkeys(profile[2])
         self.tags = profile[3]
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []

@@ -70,12 +70,8 @@ class TaskFilter(NamedTuple):
             tasks = [task for task in tasks if task.kind.tenant == self.tenant]
         if self.key is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).key == self.key]
-        for pair in self.meta:
-            tasks = [
-                task
-                for task in tasks
-                if pair in ((task.extras or NO_EXTRAS).meta or task.kind.meta)
-            ]
+        if self.meta:
+            tasks = _with_meta(tasks, self.meta)
         if worker_id is not None:
             tasks = [
                 task for task in tasks if task.run is not None and task.run.worker_id == worker_id
@@ -105,6 +101,20 @@ class TaskFilter(NamedTuple):
                 and (finished_before is None or task.run.finished_at_ms < finished_before)
             ]
         return tasks
+
+
+def _with_meta(tasks: Sequence[Task], wanted: tuple[Pair, ...]) -> list[Task]:
+    """The tasks that have all pairs. More pairs take hardly more time than one."""
+    first = wanted[0]
+    found = [task for task in tasks if first in ((task.extras or NO_EXTRAS).meta or task.kind.meta)]
+    if len(wanted) == 1:
+        return found
+    pairs = dict(wanted).items()
+    return [
+        task
+        for task in found
+        if pairs <= dict((task.extras or NO_EXTRAS).meta or task.kind.meta).items()
+    ]
 
 
 def _wall_ms(date_ms: int | None, calendar_offset_ms: int) -> int | None:
