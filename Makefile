@@ -4,6 +4,10 @@
 VENV ?= .venv
 PYTHON ?=
 PROCESSES ?= auto
+MINUTES ?= 30
+# tests/suites.py describes the suites.
+comma := ,
+SUITE = $(if $(SLOW),quick$(comma)slow,quick)
 bin := $(VENV)/bin
 
 # Tests and the demo start many processes. Without saved bytecode, each would compile all sources.
@@ -13,20 +17,31 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test cover check bench compiled wheel clean
+.PHONY: help demo test integrations search cover check bench compiled wheel clean
 
 help: ## Show this list
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 16
+	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
 
 demo: $(VENV)/.for-use ## Run three nodes and two workers, submit tasks and kill the leader
 	@$(bin)/quorate up --nodes 3 --workers 2 --demo $(DEMO_FLAGS)
 
 test: $(VENV)/.for-development ## Run the tests on all processors; SLOW=1 adds those that take long
-	@scripts/timed 'make test' $(bin)/python -m pytest $(if $(SLOW),,-m 'not slow') \
+	@scripts/timed 'make test' $(bin)/python -m pytest --suite=$(SUITE) \
 		--numprocesses $(PROCESSES) --maxprocesses 4 --dist worksteal $(TEST_FLAGS)
 
+integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubernetes, Django, Prometheus and others
+	@scripts/install-programs '$(VENV)'
+	@$(bin)/python -m pip install --quiet --disable-pip-version-check kubernetes-validate
+	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 scripts/timed 'make integrations' \
+		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
+
+search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30, and keep each failure for replay
+	@scripts/install-programs '$(VENV)'
+	@$(bin)/python -m tests.search --minutes $(MINUTES) $(SEARCH_FLAGS)
+
 cover: $(VENV)/.for-development ## Run the state machine's tests, which must cover all its lines and branches
-	@scripts/timed 'make cover' $(bin)/python -m coverage run -m pytest $(TEST_FLAGS) tests/cluster/state_machine
+	@scripts/timed 'make cover' $(bin)/python -m coverage run -m pytest --suite=quick,slow $(TEST_FLAGS) \
+		tests/cluster/state_machine
 	@$(bin)/python -m coverage report
 
 check: $(VENV)/.for-development ## Check lint rules, formatting and types

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from quorate.cluster import compiled
 
@@ -29,6 +31,12 @@ from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.command_server import CommandServer
 from tests.ports import next_base
+from tests.seeds import IS_FIXED, SEED
+from tests.suites import (  # noqa: F401 - pytest finds its hooks here.
+    pytest_addoption,
+    pytest_collection_modifyitems,
+    pytest_configure,
+)
 
 # In background jobs of a shell, SIGINT is ignored, and child processes would inherit this.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -42,28 +50,30 @@ settings.register_profile(
     "quorate",
     settings(),
     max_examples=EXAMPLES,
-    derandomize=True,  # The same examples in each run, so that neither tests nor coverage vary.
+    # The same examples in each run, so that neither tests nor coverage vary. `make search` gives
+    # its seed with --hypothesis-seed.
+    derandomize=IS_FIXED,
+    database=None,
     # Hypothesis measures wall time, which depends on the load of the host.
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("quorate")
+# Hypothesis also draws constants from our modules that happen to be imported. Its examples would
+# then depend on the tests that ran before, and no setting turns this off.
+providers._get_local_constants = lambda: providers._local_constants
 
 # Each process that imports aiohttp loads the host's CA certificates twice. This takes a fifth of a
 # worker's start time, and these tests do not need the certificates.
 NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull}
 
-SLOW_FOLDERS = frozenset({"benchmarks", "docker", "upgrade"})
-
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark every test of a slow folder."""
-    for item in items:
-        if item.path.parent.name in SLOW_FOLDERS:
-            item.add_marker(pytest.mark.slow)
+@pytest.fixture(autouse=True)
+def _seeded() -> None:
+    """Seed the module `random`, whatever tests this process has run before."""
+    random.seed(SEED)
 
 
 @pytest.fixture

@@ -42,6 +42,7 @@ def helm(*arguments: str) -> str:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.integration
 def test_the_manifests_match_the_schemas_of_kubernetes(version: str) -> None:
     schemas = pytest.importorskip(
         "kubernetes_validate", reason="the schemas are missing: pip install kubernetes-validate"
@@ -52,6 +53,7 @@ def test_the_manifests_match_the_schemas_of_kubernetes(version: str) -> None:
             assert schemas.validate(each, version, strict=True) == version
 
 
+@pytest.mark.slow
 def test_the_manifests_are_the_rendered_chart(tmp_path: Path) -> None:
     helm("version")
 
@@ -70,6 +72,7 @@ def test_the_chart_names_the_version_of_quorate() -> None:
     assert chart["appVersion"] == project["version"]
 
 
+@pytest.mark.integration
 def test_a_chart_with_five_nodes_names_them_all() -> None:
     chart = str(ROOT / "deploy" / "helm" / "quorate")
     options = ("--set", "nodes.replicas=5", "--set", "nodes.env.MAX_RETRIES=5")

@@ -24,6 +24,7 @@ def promtool(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_the_rules_fire_when_they_should() -> None:
     done = promtool("test", "rules", str(ROOT / "tests" / "deploy" / "alerts.yml"))
 
@@ -54,6 +55,7 @@ def queries(file: str) -> str:
     return "\n".join(each["expr"] for panel in panels for each in panel.get("targets", ()))
 
 
+@pytest.mark.integration
 def test_the_queries_of_the_grafana_dashboard_are_valid(tmp_path: Path) -> None:
     expressions = queries("grafana.json").replace("$__rate_interval", "1m").splitlines()
     rules = [

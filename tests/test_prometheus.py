@@ -18,7 +18,7 @@ from tests.ports import HOST, next_port
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 RULES = Path(__file__).resolve().parents[1] / "deploy" / "alerts.yml"
 # Counters of the whole cluster. No node may report a lower value than any node did before.

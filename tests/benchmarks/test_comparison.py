@@ -33,7 +33,6 @@ def test_targets_compare_the_medians_of_the_systems_that_were_measured() -> None
     assert [(target["value"], target["met"]) for target in targets] == [(3.5, True), (1.5, False)]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
 def test_every_column_of_quorate_is_measured() -> None:
     done = run("peers.py", "--quick", "--systems", "quorate")
@@ -45,7 +44,6 @@ def test_every_column_of_quorate_is_measured() -> None:
     assert "-" not in cells
 
 
-@pytest.mark.slow
 def test_the_path_of_a_task_passes_follower_leader_and_worker() -> None:
     done = run("path.py", "--list")
 

@@ -54,6 +54,7 @@ def test_snapshots_and_restarts_are_measured_on_the_real_machine() -> None:
     assert all(results[key]["value"] > 0 for key in keys)
 
 
+@pytest.mark.slow
 def test_what_is_measured_stands_beside_its_bar() -> None:
     results = results_of("--machine", "real", "--only", "outstanding_100_per_second")
 

@@ -21,8 +21,6 @@ from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Simulation
 
-pytestmark = pytest.mark.slow
-
 KNOWN = {checker.name: checker for checker in CHECKERS}
 
 # `CAUGHT` pairs each bug with the checker that finds it. Changes to the nodes' behaviour can change
@@ -138,6 +136,7 @@ def gather(plan, *, bug=None):
 
 
 @pytest.mark.parametrize(("bug", "name"), CAUGHT)
+@pytest.mark.search
 def test_a_checker_sees_a_planted_bug_from_outside(bug: str, name: str) -> None:
     plans = [
         replace(draw(seed, profile=bugs()[bug].profile), stewards=0) for seed in range(SEEDS_MAX)

@@ -1,12 +1,10 @@
 """Every experiment passes on local processes, and fails with `--break`.
 
-These tests take a quarter of an hour, so they run only with `QUORATE_TEST_EXPERIMENTS=1`. CI runs
-some of them with every change.
+These runs take a quarter of an hour, so all but one belong to `make search`.
 """
 
 from __future__ import annotations
 
-import os
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -19,11 +17,7 @@ from quorate.chaos.lab.runner import Outcome, run_locally
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from tests.chaos.explanations import explain
 
-slow = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_EXPERIMENTS"), reason="QUORATE_TEST_EXPERIMENTS is not set"
-)
-
-
+IN_THE_GATE = "kill-the-leader"
 TRIES = 3  # An inconclusive run is repeated, because the host may have been too busy.
 
 
@@ -42,15 +36,20 @@ async def concluded(name: str, port: int, *, is_broken: bool) -> Outcome:
     return outcome
 
 
-@slow
-@pytest.mark.parametrize("name", SHEETS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.slow if name == IN_THE_GATE else pytest.mark.search)
+        for name in SHEETS
+    ],
+)
 async def test_an_experiment_holds(name: str, free_port: int) -> None:
     outcome = await concluded(name, free_port, is_broken=False)
 
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
-@slow
+@pytest.mark.search
 @pytest.mark.parametrize("name", SHEETS)
 async def test_what_is_said_to_break_an_experiment_does(name: str, free_port: int) -> None:
     outcome = await concluded(name, free_port, is_broken=True)

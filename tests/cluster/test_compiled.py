@@ -13,7 +13,6 @@ import pytest
 
 from quorate.cluster import compiled
 from quorate.cluster.state_machine.machine import StateMachine
-from tests.crash.conftest import skip_out_loud
 
 ROOT = Path(__file__).parents[2]
 
@@ -91,19 +90,6 @@ def test_the_library_of_another_build_is_not_mixed_in(
     assert finder.find_spec("quorate.machine") is None
 
 
-def is_compiled_elsewhere() -> bool:
-    """Whether another process uses the compiled state machine, as a node does."""
-    program = (
-        "from inspect import isfunction; "
-        "from quorate.cluster.state_machine.machine import StateMachine; "
-        "print(isfunction(StateMachine.apply_entry))"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True
-    )
-    return done.stdout.strip() == "False"
-
-
 def test_the_tests_themselves_run_the_sources() -> None:
     assert isfunction(StateMachine.apply_entry) is not bool(os.environ.get("QUORATE_TEST_COMPILED"))
 
@@ -115,25 +101,3 @@ def test_the_chaos_command_runs_the_sources() -> None:
     )
 
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
-
-
-def test_the_compiled_machine_passes_the_tests_of_the_sources() -> None:
-    """Run the scenarios, and read the logs and snapshots of earlier versions."""
-    if not is_compiled_elsewhere():
-        skip_out_loud(
-            "the machine was not compiled when Quorate was installed, or has changed since"
-        )
-    done = subprocess.run(
-        [
-            *(sys.executable, "-m", "pytest", "--quiet", "-p", "no:cacheprovider"),
-            *("tests/scenarios", "tests/fixtures", "tests/cluster/state_machine/test_replay.py"),
-        ],
-        cwd=ROOT,
-        env={**os.environ, "QUORATE_TEST_COMPILED": "1", "QUORATE_TEST_EXAMPLES": "20"},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=300,
-    )
-
-    assert done.returncode == 0, done.stdout + done.stderr

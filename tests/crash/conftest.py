@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from tests.crash.nodes import Nodes
+from tests.seeds import SEED
 
 IN_CI = os.environ.get("CI", "").lower() in {"1", "true"}
 
@@ -38,12 +39,10 @@ async def make_nodes(tmp_path: Path) -> AsyncIterator[MakeNodes]:
 
 
 def drawn(names: Iterable[str], *, variable: str, default: int) -> list[str]:
-    """A random sample of *names*. The environment *variable* sets its size (in CI, all names)."""
+    """A sample of *names*, chosen by the seed. The environment *variable* sets its size."""
     every = sorted(names)
-    wanted = int(os.environ.get(variable) or (len(every) if IN_CI else default))
-    run = os.environ.get("PYTEST_XDIST_TESTRUNUID")  # Parallel processes must draw the same names.
-    seed = os.environ.get("QUORATE_TEST_SEED") or run or str(random.randrange(1_000_000))
-    return sorted(random.Random(seed).sample(every, min(wanted, len(every))))
+    wanted = int(os.environ.get(variable) or default)
+    return sorted(random.Random(SEED).sample(every, min(wanted, len(every))))
 
 
 def skip_out_loud(reason: str) -> None:
@@ -74,10 +73,6 @@ def report(request: pytest.FixtureRequest) -> Report:
 
 @pytest.fixture
 def seed() -> int:
-    """The seed of a test: QUORATE_TEST_SEED, or a random one.
-
-    It is written to the output, which pytest shows for a failed test.
-    """
-    drawn = int(os.environ.get("QUORATE_TEST_SEED") or random.randrange(1_000_000))
-    sys.stdout.write(f"QUORATE_TEST_SEED={drawn}\n")
-    return drawn
+    """The seed of a test. It is written to the output, which pytest shows for a failed test."""
+    sys.stdout.write(f"QUORATE_TEST_SEED={SEED}\n")
+    return SEED

@@ -4,14 +4,13 @@ The crash points are collected from the source code, and a test fails if no scen
 point. Each test sets up one node, the victim, to crash at the point. It then runs scenarios until
 the victim crashes, starting with the scenario that is known to reach that point.
 
-`QUORATE_TEST_CRASH_POINTS` sets how many points are tested, chosen at random. CI and long runs test
-all of them.
+`QUORATE_TEST_CRASH_POINTS` sets how many points are tested, chosen by the seed. `make search` tries
+other seeds.
 """
 
 from __future__ import annotations
 
 import asyncio
-import random
 import re
 import shutil
 import signal
@@ -25,6 +24,7 @@ from tests.crash.conftest import Report, drawn
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Gone, Nodes
 from tests.crash.strangers import Impostor
+from tests.seeds import SEED
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -54,7 +54,7 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
     nodes = Nodes(tmp_path_factory.mktemp("points"), **OPTIONS)
     try:
         await nodes.start()
-        yield Ledger(nodes, seed=random.randrange(1_000_000))
+        yield Ledger(nodes, seed=SEED)
     finally:
         await nodes.close()
 

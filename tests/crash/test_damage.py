@@ -4,8 +4,8 @@ Whatever happens to one node's disk, the node either recovers or refuses to star
 prints one line that says which file is damaged and how to repair it. The other nodes keep running,
 and the suggested repair loses nothing.
 
-`QUORATE_TEST_DAMAGES` sets how many kinds of detectable damage are tested, chosen at random. CI
-tests all of them.
+`QUORATE_TEST_DAMAGES` sets how many kinds of detectable damage are tested, chosen by the seed.
+`make search` tries other seeds.
 """
 
 from __future__ import annotations

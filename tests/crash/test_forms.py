@@ -2,13 +2,30 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
-from tests.cluster.test_compiled import is_compiled_elsewhere
 from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report, skip_out_loud
 from tests.crash.ledger import Ledger
 
+pytestmark = pytest.mark.slow
+
 ACKNOWLEDGED = 400  # How many submissions and completions each step waits for.
+
+
+def is_compiled_elsewhere() -> bool:
+    """Whether another process uses the compiled state machine, as a node does."""
+    program = (
+        "from inspect import isfunction; "
+        "from quorate.cluster.state_machine.machine import StateMachine; "
+        "print(isfunction(StateMachine.apply_entry))"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=True
+    )
+    return done.stdout.strip() == "False"
 
 
 @pytest.mark.parametrize("interpreted", [["node1"], ["node1", "node2"]])

@@ -16,6 +16,8 @@ from quorate import BlockingClient, TaskFailed
 from quorate.django.interface import TaskResultStatus, task_backends
 from quorate.node.testing.cluster import MemoryCluster
 
+pytestmark = pytest.mark.integration
+
 Finish = Callable[[Any], Any]
 Work = Callable[..., None]
 
@@ -27,6 +29,7 @@ def results(shop: MemoryCluster) -> list[Any]:
     return [task_backends["default"].get_result(task_id) for task_id in reversed(ids)]
 
 
+@pytest.mark.slow
 def test_a_committed_order_is_confirmed(shop: MemoryCluster, work: Work, finish: Finish) -> None:
     work()
 

@@ -17,6 +17,8 @@ from shop.models import Order
 from quorate import BlockingClient
 from quorate.node.testing.cluster import MemoryCluster
 
+pytestmark = pytest.mark.integration
+
 MANAGE = (sys.executable, str(Path(__file__).parent / "manage.py"), "quorate_worker")
 TIMEOUT_SECONDS = 60
 

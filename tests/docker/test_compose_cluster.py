@@ -19,6 +19,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 DEPOSED_SECONDS = 2.0
 
 
+@pytest.mark.slow
 async def test_a_task_submitted_to_any_node_is_completed(cluster: Cluster) -> None:
     rows = [
         await cluster.submit(node, type="echo", data={"from": node})

@@ -13,7 +13,8 @@ import pytest_asyncio
 from quorate.chaos.targets.engine import PROJECT, SERVICE
 from tests.docker.conftest import Cluster
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+# These tests only inspect the cluster that the gate has started anyway.
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="session")]
 
 
 @pytest.fixture

@@ -18,6 +18,8 @@ from tests.command_server import CommandServer
 from tests.conftest import CommandLine
 from tests.ports import next_base
 
+pytestmark = pytest.mark.slow
+
 EVERYONE = "node1, node2, node3, worker1"
 
 

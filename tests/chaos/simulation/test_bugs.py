@@ -9,8 +9,6 @@ from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
 from quorate.chaos.simulation.workload_profiles import PROFILES
 
-pytestmark = pytest.mark.slow
-
 # Each bug must be found within `SEEDS_MAX` seeds of its workload profile. To test all bugs, run
 # `quorate chaos bugs`.
 PROFILED = (
@@ -37,6 +35,7 @@ FIRST_SEEDS = {
 
 
 @pytest.mark.parametrize("bug", PROFILED)
+@pytest.mark.search
 def test_a_planted_bug_is_caught_under_its_theme(bug: str) -> None:
     caught = seeds_until_caught(bug, first_seed=FIRST_SEEDS.get(bug, 0), seeds_max=SEEDS_MAX)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from itertools import combinations
 from xml.etree import ElementTree as ET
 
+import pytest
+
 from quorate.chaos.simulation.message_diagram import GROUPS, Arrow, Mark, draw
 from quorate.chaos.simulation.plan import draw as plan_of
 from quorate.chaos.simulation.runner import Simulation
@@ -35,6 +37,7 @@ def drawn(*arrows: Arrow, marks: tuple[Mark, ...] = ()) -> str:
     return draw(NAMES, arrows, marks, since=1.0, until=2.0)
 
 
+@pytest.mark.slow
 def test_no_label_covers_another_in_a_busy_run() -> None:
     simulation = Simulation(plan_of(3, nodes=3))
     recorder = Recorder(simulation, since=2.0, until=3.0)

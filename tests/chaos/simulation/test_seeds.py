@@ -15,10 +15,7 @@ from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 
-SEEDS = [
-    *range(1_000, 1_004),
-    *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_004, 1_012)),
-]
+SEEDS = [1_000, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_001, 1_020))]
 
 # Bugs that are found within a few seeds. To test all bugs, run `quorate chaos bugs`.
 QUICK = (
@@ -90,12 +87,13 @@ def test_a_plan_is_the_same_after_it_was_written_to_a_file() -> None:
     assert Plan.from_json(plan.as_json()) == plan
 
 
-@pytest.mark.slow
+@pytest.mark.search
 @pytest.mark.parametrize("bug", QUICK)
 def test_a_planted_bug_is_caught(bug: str) -> None:
     assert any(simulate(draw(seed), bug=bug).verdict is Verdict.BROKEN for seed in QUICK_SEEDS)
 
 
+@pytest.mark.slow
 def test_a_planted_bug_is_gone_afterwards() -> None:
     assert simulate(draw(0), bug="clock-read-in-apply").verdict is Verdict.BROKEN
 

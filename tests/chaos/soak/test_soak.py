@@ -1,12 +1,8 @@
-"""A short soak test on real processes passes, with effective faults and complete output.
-
-It takes a minute or two, so it runs only with `QUORATE_TEST_EXPERIMENTS=1`, which CI sets.
-"""
+"""A short soak test on real processes passes, with effective faults and complete output."""
 
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 
 import pytest
@@ -25,15 +21,12 @@ from quorate.chaos.soak.runner import PROMISES, Soaked, soak
 from quorate.chaos.soak.schedule import draw
 from tests.chaos.explanations import explain
 
-slow = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_EXPERIMENTS"), reason="QUORATE_TEST_EXPERIMENTS is not set"
-)
 SECONDS = 20.0
 SEED = 3
 ROW = Row("client", "submit", {"id": "a"}, "r", 1.0, float("inf"), Type.INFO)
 
 
-@slow
+@pytest.mark.search
 async def test_a_short_soak_holds(free_port: int) -> None:
     place = Place(http_port=free_port, raft_port=free_port)
 

@@ -26,7 +26,14 @@ def application(environment, start_response):
 """
 
 
-@pytest.mark.parametrize("kind", ["sync", "gthread", "gevent"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("sync", marks=pytest.mark.integration),
+        pytest.param("gthread", marks=pytest.mark.integration),
+        pytest.param("gevent", marks=pytest.mark.slow),
+    ],
+)
 async def test_each_worker_of_gunicorn_uses_the_client_of_its_parent(
     small_cluster: list[str], tmp_path: Path, kind: str
 ) -> None:

@@ -19,10 +19,10 @@ import pytest
 
 from tests.conftest import CommandLine, one_node
 
-pytestmark = pytest.mark.slow
-
 HERE = Path(__file__).parent
 EXAMPLES = 5  # Random requests for each operation, in addition to the systematic ones.
+ALL_PATHS = ("--phases", "coverage,fuzzing")
+ONE_PATH = ("--phases", "fuzzing", "--include-path", "/tasks")
 # These parameters would make hundreds of requests wait for nothing.
 WAITING = {"wait", "min_index"}
 # These paths are not tested. Streams never end, and adding a member would make the node connect to
@@ -56,16 +56,25 @@ def described(url: str) -> dict[str, Any]:
     return document
 
 
-def test_a_node_answers_as_it_is_described(command_line: CommandLine, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param(ONE_PATH, marks=pytest.mark.slow, id="one path"),
+        pytest.param(ALL_PATHS, marks=pytest.mark.integration, id="all paths"),
+    ],
+)
+def test_a_node_answers_as_it_is_described(
+    command_line: CommandLine, tmp_path: Path, options: tuple[str, ...]
+) -> None:
     # A separate cluster, because the requests also remove workers.
     with one_node(command_line) as urls:
-        done = ask_everything(urls[0], tmp_path)
+        done = ask(urls[0], tmp_path, options)
 
     if done.returncode:
         pytest.fail(done.stdout[-20_000:] + done.stderr[-2_000:])
 
 
-def ask_everything(url: str, directory: Path) -> subprocess.CompletedProcess[str]:
+def ask(url: str, directory: Path, options: tuple[str, ...]) -> subprocess.CompletedProcess[str]:
     """Run schemathesis."""
     (directory / "openapi.json").write_text(json.dumps(described(url)))
     return subprocess.run(
@@ -73,7 +82,7 @@ def ask_everything(url: str, directory: Path) -> subprocess.CompletedProcess[str
             *(str(Path(sys.executable).with_name("schemathesis")), "--no-color"),
             *("--config-file", str(HERE / "schemathesis.toml"), "run"),
             *(str(directory / "openapi.json"), "--url", url),
-            *("--phases", "coverage,fuzzing", "--max-examples", str(EXAMPLES)),
+            *(*options, "--max-examples", str(EXAMPLES)),
             "--generation-deterministic",
         ],
         cwd=directory,

@@ -19,6 +19,8 @@ from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 from quorate.gateway.tracing.export import END_SECONDS, Export
 from quorate.node.testing.cluster import MemoryCluster
 
+pytestmark = pytest.mark.integration
+
 ANSWER_SECONDS = 60  # How long an exporter waits for the collector's answer.
 
 WITH_GEVENT = """
@@ -68,6 +70,7 @@ def silent_port() -> Iterator[int]:
         yield server.getsockname()[1]
 
 
+@pytest.mark.slow
 def test_the_last_spans_are_sent_at_the_end(tmp_path: Path) -> None:
     provider = provider_of(FileExporter(tmp_path / "spans"))
 

@@ -61,7 +61,7 @@ def shape(spans: list[Received]) -> list[str]:
 WHOLE = ("commit", "run", "submit", "wait")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("is_answering", "shapes"),
     [

@@ -1,0 +1,59 @@
+"""The four suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
+
+A test's own marker decides. Without one, its module's marker does, and then its folder. So the one
+quick test of an integration is marked `slow`, in a module or folder of the suite `integration`.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+QUICK = "quick"  # The tests without a marker, which `make test` runs.
+MARKERS = {
+    "slow": "takes seconds; `.ci/run` and `make test SLOW=1` run it",
+    "integration": "a long test with another product; `make integrations` runs it",
+    "search": "looks for rare bugs, or takes minutes; `make search` runs it",
+}
+SUITES = (QUICK, *MARKERS)
+FOLDERS = {
+    "browser": "slow",
+    "upgrade": "slow",
+    "benchmarks": "integration",
+    "docker": "integration",
+}
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--suite",
+        default="quick,slow,integration",
+        help=f"Run only these suites, separated by commas: {', '.join(SUITES)}. By default, all "
+        "but search.",
+    )
+
+
+def pytest_configure(config):
+    for name, meaning in MARKERS.items():
+        config.addinivalue_line("markers", f"{name}: {meaning}")
+    for name in config.getoption("suite").split(","):
+        if name not in SUITES:
+            raise pytest.UsageError(f"--suite: unknown suite {name!r}; choose from {SUITES}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config, items):
+    wanted = config.getoption("suite").split(",")
+    kept, deselected = [], []
+    for item in items:
+        suite = suite_of(item)
+        if suite != QUICK:
+            item.add_marker(suite)  # For `-m`, if the suite comes from the folder.
+        (kept if suite in wanted else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = kept
+
+
+def suite_of(item):
+    """The name of the suite that *item* belongs to."""
+    marked = (marker.name for marker in item.iter_markers() if marker.name in MARKERS)
+    return next(marked, FOLDERS.get(item.path.parent.name, QUICK))

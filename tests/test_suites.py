@@ -1,0 +1,50 @@
+"""Every test belongs to exactly one suite."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[1]
+FILES = {
+    "test_plain.py": "def test_unmarked(): ...\n@pytest.mark.slow\ndef test_slow(): ...",
+    "test_hunt.py": "pytestmark = pytest.mark.slow\n@pytest.mark.search\ndef test_hunt(): ...",
+    "docker/test_it.py": "def test_long(): ...\n@pytest.mark.slow\ndef test_bring_up(): ...",
+}
+
+
+def collect(directory, *options):
+    for name, text in FILES.items():
+        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).write_text(f"import pytest\n{text}\n")
+    command = [sys.executable, "-m", "pytest", "-p", "tests.suites", "--collect-only", "--quiet"]
+    return subprocess.run(
+        [*command, "--rootdir", directory, *options, directory],
+        cwd=ROOT,
+        env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+@pytest.mark.parametrize(
+    ("suite", "tests"),
+    [
+        ("quick", {"unmarked"}),
+        ("slow", {"slow", "bring_up"}),
+        ("integration", {"long"}),
+        ("search", {"hunt"}),
+    ],
+)
+def test_the_closest_marker_decides_and_then_the_folder(tmp_path, suite, tests):
+    lines = collect(tmp_path, f"--suite={suite}").stdout.splitlines()
+
+    assert {line.partition("::test_")[2] for line in lines if "::" in line} == tests
+
+
+def test_an_unknown_suite_is_refused(tmp_path):
+    assert "unknown suite 'fast'" in collect(tmp_path, "--suite=quick,fast").stderr
