@@ -102,6 +102,7 @@ UNSEEN = {
     "read-back-is-durable": _RARE,
     "read-unapplied": _UNASKED,
     "read-without-a-round": _UNASKED,
+    "schedule-queue-unresolved": "the history does not say which queue a schedule's events have",
     "schedules-lost-in-snapshots": _UNSCHEDULED,
     "schedules-overlap": _UNSCHEDULED,
     "schedules-unplanned": _UNSCHEDULED,

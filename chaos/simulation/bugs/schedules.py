@@ -93,3 +93,12 @@ def _schedules_unplanned(stack: ExitStack) -> None:
 @planted("schedules-lost-in-snapshots", removes="a snapshot holds the schedules", profile=PROFILE)
 def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
     replace(stack, reader.Loader, "_schedules", constant(None))
+
+
+@planted(
+    "schedule-queue-unresolved",
+    removes="a schedule's events have the queue of its task's type",
+    profile=PROFILE,
+)
+def _schedule_queue_unresolved(stack: ExitStack) -> None:
+    replace(stack, due_moments, "TYPE_QUEUES_FROM", lambda version: version + 100)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from quorate.chaos.simulation.clients.clients import QUEUES, Client
+from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.tasks.type_options import QUEUE_LEFT_OUT
 
 NAMES = ("cleanup", "invoices", "report")
 # How long a schedule stays paused. This is long enough for tasks to become more than ten seconds
@@ -50,7 +51,8 @@ class ScheduleAdmin(Client):
 
     def _put(self, name: str) -> PutSchedule:
         roll = self.dice
-        kind = Kind("echo", "text/plain", roll.choice(QUEUES), schedule=name)
+        left_out = QUEUE_LEFT_OUT if name == NAMES[0] else 0  # This one follows its type.
+        kind = Kind(TYPES[0], "text/plain", roll.choice(QUEUES), left_out=left_out, schedule=name)
         return PutSchedule(
             name,
             Definition(

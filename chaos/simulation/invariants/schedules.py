@@ -203,7 +203,8 @@ class SchedulePromises:
 
     def _is_queue_full(self, definition: Definition) -> bool:
         kind = definition.kind
-        queue = self._machine.state.space(kind.namespace).queues.by_name.get(kind.queue)
+        state = self._machine.state
+        queue = state.space(kind.namespace).queues.by_name.get(state.type_options.queue_of(kind))
         if queue is None or queue.settings.max_length is None:
             return False
         return queue.waiting >= queue.settings.max_length

@@ -23,7 +23,8 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
@@ -40,12 +41,14 @@ class TypePromises:
         # Submitted tasks by id, without the fields that may differ in a repeated submission.
         self._submitted: dict[str, NewTask] = {}
         self._unstarted: Counter[str] = Counter()
+        self._version = 0  # The version of the rules before the entry that is being checked.
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
     ) -> Iterator[Finding]:
         """Check one entry."""
         queues = {event.task_id: event.queue for event in events if event.kind == "submitted"}
+        changes = (event for event in events if event.kind == "schedule_changed")
         for command, reply in answered:
             if isinstance(command, SetTypeOptions) and self._machine.version >= 3:
                 self._queues |= dict.fromkeys(command.types)
@@ -54,6 +57,26 @@ class TypePromises:
                 yield from self._submit(command, reply, queues)
             elif isinstance(command, Fail) and isinstance(reply, Accepted):
                 yield from self._fail(command, reply)
+            elif (
+                isinstance(command, PutSchedule)
+                and isinstance(reply, ScheduleChanged)
+                and not reply.is_duplicate
+            ):
+                yield from self._put(command, next(changes))
+        self._version = self._machine.version
+
+    def _put(self, command: PutSchedule, event: Event) -> Iterator[Finding]:
+        """Check that the event of a schedule has the queue that its tasks get."""
+        expected = self._queue_of(command.definition.kind)
+        if self._version >= 4 and event.queue != expected:
+            yield (
+                "a schedule's events have the queue of its tasks",
+                f"an event of {command.name} has the queue {event.queue} instead of {expected}",
+            )
+
+    def _queue_of(self, kind: Kind) -> str:
+        is_left_out = kind.left_out & _QUEUE_LEFT_OUT
+        return (self._queues.get(kind.type) if is_left_out else None) or kind.queue
 
     def _submit(
         self, command: Submit, reply: Any, queues: dict[str | None, str | None]
@@ -68,9 +91,7 @@ class TypePromises:
             return
         for new in command.tasks:
             self._submitted.setdefault(new.id, _body(new))
-            expected = new.kind.queue
-            if new.kind.left_out & _QUEUE_LEFT_OUT:
-                expected = self._queues.get(new.kind.type) or expected
+            expected = self._queue_of(new.kind)
             if queues.get(new.id, expected) != expected:
                 yield (
                     "only omitted options are taken from the task type",

@@ -72,7 +72,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         if definition.catch_up is not CatchUp.ALL:
             due_moments.drop_backlog(state, schedule)
         schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
-    _happened(state, "schedule_changed", schedule)
+    due_moments.happened(state, "schedule_changed", schedule)
     return ScheduleChanged(schedule.name, is_new=known is None)
 
 
@@ -83,7 +83,7 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
         return _unknown(command.name)
     state.bytes_used -= sizes.schedule_bytes(schedule)
     state.schedules.remove(schedule)
-    _happened(state, "schedule_deleted", schedule)
+    due_moments.happened(state, "schedule_deleted", schedule)
     return ScheduleChanged(schedule.name)
 
 
@@ -95,7 +95,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     if schedule.is_paused and schedule.note == command.note:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, command.note, is_paused=True)
-    _happened(state, "schedule_paused", schedule, command.note)
+    due_moments.happened(state, "schedule_paused", schedule, command.note)
     return ScheduleChanged(schedule.name)
 
 
@@ -107,7 +107,7 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     if not schedule.is_paused:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, None, is_paused=False)
-    _happened(state, "schedule_resumed", schedule)
+    due_moments.happened(state, "schedule_resumed", schedule)
     return ScheduleChanged(schedule.name)
 
 
@@ -135,8 +135,3 @@ def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused
 
 def _unknown(name: str) -> Refused:
     return Refused(Refusal.SCHEDULE_UNKNOWN, f"there is no schedule {name}")
-
-
-def _happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
-    queue = schedule.definition.kind.queue
-    state.happened_to_cluster(kind, schedule=schedule.name, queue=queue, error=why)

@@ -43,6 +43,8 @@ CAUGHT_UP_MAX: Mapping[CatchUp, int] = MappingProxyType(
 )
 # Handling an occurrence is slow, so it costs this many units of a log entry's work budget.
 UNITS = 8
+# The first state machine version in which a schedule's events have the queue of its task's type.
+TYPE_QUEUES_FROM = 4
 BACKLOG_FROM = 4  # The first state machine version in which a schedule has a backlog.
 
 
@@ -154,7 +156,7 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         schedule.skipped += 1
         state.schedules.skipped_ever += 1
-        _happened(state, "schedule_skipped", schedule, "an earlier task has not ended")
+        happened(state, "schedule_skipped", schedule, "an earlier task has not ended")
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):
@@ -209,9 +211,12 @@ def _miss(state: State, schedule: Schedule, count: int) -> None:
     schedule.missed += count
     state.schedules.missed_ever += count
     moments = "1 moment" if count == 1 else f"{count} moments"
-    _happened(state, "schedule_missed", schedule, f"{moments} passed during an outage or a pause")
+    happened(state, "schedule_missed", schedule, f"{moments} passed during an outage or a pause")
 
 
-def _happened(state: State, kind: str, schedule: Schedule, why: str) -> None:
-    queue = schedule.definition.kind.queue
+def happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
+    """Add an event about *schedule*. Its queue decides which tokens may read the event."""
+    task_kind = schedule.definition.kind
+    is_resolved = state.machine_version >= TYPE_QUEUES_FROM
+    queue = state.type_options.queue_of(task_kind) if is_resolved else task_kind.queue
     state.happened_to_cluster(kind, schedule=schedule.name, queue=queue, error=why)

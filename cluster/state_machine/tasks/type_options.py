@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy, TypeOp
 # The memory limit for the options of all types together. If it is exceeded, the oldest options are
 # removed.
 BYTES_MAX = 8 << 20
+QUEUE_LEFT_OUT = 1  # The bit of `Kind.left_out` which says that no queue was given.
 
 _new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -64,6 +65,13 @@ class OptionsByType:
                 for new, kind in zip(tasks, kinds, strict=True)
             ]
         )
+
+    def queue_of(self, kind: Kind) -> str:
+        """The queue that a task of this *kind* would get if it were submitted now."""
+        options = self._by_type.get((kind.namespace, kind.type))
+        if options is None or options.queue is None or not kind.left_out & QUEUE_LEFT_OUT:
+            return kind.queue
+        return options.queue
 
     def _applied(self, kind: Kind) -> Kind:
         newest = self._newest

@@ -2,7 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, Refusal
+from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Refusal, SetTypeOptions
+from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.queries import ListTasks, WorkerProgress
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
@@ -264,3 +265,16 @@ def test_schedules_and_moments_are_counted(planner):
     planner.do(DeleteSchedule("a"))
 
     assert planner.machine.answer(CountSchedules()) == ScheduleCounts(0, 1, 1, 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("version", "left_out", "queue"), [(3, 1, "default"), (4, 1, "payroll"), (4, 0, "default")]
+)
+def test_from_version_4_events_have_the_queue_of_the_type(version, left_out, queue):
+    driver = Planner()
+    driver.do(RaiseVersion(version), SetTypeOptions(("t",), (TypeOptions("t", "payroll"),)))
+    following = definition()._replace(kind=definition().kind._replace(left_out=left_out))
+
+    applied = driver.entry(PutSchedule("s", following), DeleteSchedule("s"))
+
+    assert [event.queue for event in applied.events] == [queue, queue]
