@@ -26,6 +26,7 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import BrokenPromise, StorageError, UnsupportedVersion, WireError
 from quorate.cluster.raft.disk_exchange import DiskExchange, Frame
 from quorate.cluster.raft.disk_records import Memory
+from quorate.cluster.raft.disk_speed import DiskSpeed
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.interfaces import AHEAD, EngineSettings, Message, Start, Timing
 from quorate.cluster.raft.log import Generation, Log
@@ -107,7 +108,7 @@ class Driver:
         self._timing = timing
         self._outbox: Outbox = []
         self._outbox_bytes: dict[PeerConnection, int] = {}  # Bytes of log entries in the outbox.
-        self._is_writing, self._written_at = False, 0.0
+        self._is_writing = False
         self._scheduled: asyncio.Handle | None = None  # The pending call to `turn`, set by `wake`.
         self.is_stopped = False  # True after `stop` or a failure: nothing is sent or applied.
         self._writer: asyncio.Future[None] | None = None  # Completes when the latest write ends.
@@ -129,6 +130,7 @@ class Driver:
             silence_seconds=timing.silence,
         )
         self.engine = self._open_engine(memory, start, random=random)
+        self.disk_speed = DiskSpeed(self.engine)
         self.disks = DiskExchange(
             self.engine, self.mesh, save=save_memory, begin=self._begin, fail=self.fail
         )
@@ -232,6 +234,8 @@ class Driver:
         except (BrokenPromise, UnsupportedVersion) as error:
             self.fail(error)
             return
+        if self.disk_speed.is_slow:
+            self.disk_speed.heard(connection.peer)
         if self._outbox or any(calls_for_turn):
             self.wake()
 
@@ -298,7 +302,8 @@ class Driver:
             return  # After a failure this node stays silent, so that the other members notice.
         self._timer = self._loop.call_later(self._timing.heartbeat / 3, self._on_timer)
         if self._is_writing:
-            self.engine.mind_the_disk(self._loop.time() - self._written_at)
+            self.engine.mind_the_disk(self.disk_speed.writing_seconds())
+        self.disk_speed.look()
         self._log.evict(self.engine.applied_index)
         self.turn()
 
@@ -346,14 +351,14 @@ class Driver:
         self._outbox_bytes.clear()
         if not self._log.is_dirty:
             reach("driver.before_delivery")
-            _deliver(outbox)
+            self._send_now(outbox)
             return
         reach("driver.before_generation")
         self._is_writing = True
-        self._written_at = self._loop.time()
+        self.disk_speed.writing()
         generation = self._log.seal()
         if generation.is_plain and self.engine.may_send_ahead:
-            _deliver([each for each in outbox if each[1]["type"] in AHEAD])
+            self._send_now([each for each in outbox if each[1]["type"] in AHEAD])
             outbox = [each for each in outbox if each[1]["type"] not in AHEAD]
             reach("driver.after_delivery_ahead")
         write = partial(self._log.write, generation)
@@ -372,14 +377,20 @@ class Driver:
         self._log.written(generation)
         self._is_writing = False
         try:
-            _deliver(outbox)
+            self._send_now(outbox)
         except WireError as unsent:
             # A peer may wait forever for the message that was not sent, so this node must stop.
             self.fail(unsent)
             return
         reach("driver.after_durable_delivery")
+        self.disk_speed.written()
         if self._outbox or self._log.is_dirty or self.engine.has_work:
             self.turn()
+
+    def _send_now(self, outbox: Outbox) -> None:
+        if self.disk_speed.is_slow:
+            self.disk_speed.sent((connection.peer, message) for connection, message in outbox)
+        _deliver(outbox)
 
     def fail(self, error: BaseException) -> None:
         """Stop this node, because continuing after *error* would be unsafe."""

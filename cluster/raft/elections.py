@@ -241,7 +241,8 @@ class Elector(Recognizer):
             self._transfer_to = None
         elif self.match_index(peer) == self.log.last_index:
             reach("engine.before_hand_over")
-            self.dispatch(peer, {"type": "campaign", "term": self.term})
+            # This must not wait for the disk, which may be the reason for the transfer.
+            self.dispatch(peer, {"type": "campaign", "term": self.term}, is_urgent=True)
 
     def _campaign_if_granted(self) -> None:
         if self._prevote_term and len(self._grants) + 1 >= self.configuration.votes_needed:

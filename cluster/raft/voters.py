@@ -39,6 +39,10 @@ class Electorate(Stock):
         progress = self._roster.get(peer)
         return progress.match_index if self.is_leader and progress is not None else None
 
+    def connected_voters(self) -> list[str]:
+        """The other members that are connected and whose votes count."""
+        return [peer for peer, each in self._roster.items() if each.is_linked and each.is_counted]
+
     @property
     def may_send_ahead(self) -> bool:
         """Whether entries may be sent before this node's own disk has them.

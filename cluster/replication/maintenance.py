@@ -1,7 +1,7 @@
 """Leader maintenance: suspends workers, corrects the clock and raises the state machine version.
 
 The leader compares the members' connections and clocks with the replicated state, and proposes one
-command at a time.
+command at a time. It transfers leadership if its own clock is wrong or its own disk is slow.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import logging
 from typing import Any
 
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
+from quorate.cluster.raft.disk_speed import Outpaced
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.replication.membership_changes import MembershipChanges
@@ -58,6 +59,7 @@ class Maintenance:
         self._transfers_next = 0.0
         self._quiet_until = 0.0
         self._quiet_index = 0  # The applied index when the current period began.
+        driver.disk_speed.on_outpaced = self._transfer_from_slow_disk
 
     def begin(self) -> None:
         """On becoming leader, restart the silence timeout of every disconnected node."""
@@ -97,6 +99,25 @@ class Maintenance:
                 self._clock.own_error_ms() / 1000,
             )
             self._membership_changes.give_way(peers)
+
+    def _transfer_from_slow_disk(self, outpaced: Outpaced) -> None:
+        """Transfer leadership to the fastest member that will not pass it on for a wrong clock.
+
+        The transfer begins before the next write does. Entries that were appended during that write
+        would not reach the other member until it ends.
+        """
+        right = self._clock.right_peers()
+        heir = next((peer for peer in outpaced.faster if peer in right), None)
+        if heir is None or not self._engine.hand_over(heir):
+            return
+        logger.warning(
+            "a write to this node's disk takes %.0f ms, but a majority needs only %.0f ms; "
+            "transferring leadership to %s",
+            outpaced.own_seconds * 1000,
+            outpaced.majority_seconds * 1000,
+            heir,
+        )
+        self._driver.wake()
 
     def _tick_if_quiet(self, now: float) -> Tick | None:
         """Record cluster time in the log if tasks wait and nothing else writes entries.

@@ -69,6 +69,8 @@ class ClusterStatus:
     clock_error_seconds: float  # How far this host's clock is ahead of the majority's time.
     staleness_seconds: float = field(default=float("inf"))
     uptime_seconds: float = 0.0  # How long ago this node started.
+    is_disk_too_slow: bool = False  # Whether requests would time out waiting for this node's disk.
+    slow_disk_transfers: int = 0  # How often this node began a transfer because of its slow disk.
 
 
 class View:
@@ -127,6 +129,8 @@ class View:
             clock_error_seconds=self._clock.own_error_ms() / 1000,
             staleness_seconds=self.staleness_seconds(),
             uptime_seconds=self._loop.time() - self._started_at,
+            is_disk_too_slow=self._driver.disk_speed.is_too_slow,
+            slow_disk_transfers=self._driver.disk_speed.times_outpaced,
         )
 
     def staleness_seconds(self) -> float:

@@ -40,8 +40,11 @@ class Readiness:
 
     def why_not(self) -> str | None:
         """Why this node should get no requests now; None if it should."""
-        if not self._replica.status().has_quorum:
+        status = self._replica.status()
+        if not status.has_quorum:
             return "no leader with a quorum is known"
+        if status.is_disk_too_slow:
+            return "this node's disk is too slow"
         if asyncio.get_running_loop().time() - self._complete_until > BEHIND_SECONDS:
             return "this node is catching up"
         return None
