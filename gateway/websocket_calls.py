@@ -209,6 +209,8 @@ class CallsInFlight:
         except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
             with attached(called.extras):  # Adds the trace ids to the log line.
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
+            if is_large:
+                await aside(called.members.clear)  # Freeing a million values takes time.
             self._reply_problem(number, problem)
         finally:
             # If this call was cancelled, a new call may already use its number.

@@ -31,8 +31,9 @@ from quorate.cluster.state_machine.tasks.error_patterns import (
     PATTERN_WORK,
     first_line,
     pattern_of,
+    surcharge_of_pattern,
 )
-from quorate.cluster.state_machine.tasks.text_search import has_text, work_of
+from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.views import task_view
 
 
@@ -52,7 +53,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
                 return TaskPage(tuple(found), bound)
             found.append(task_view(state, look.task))
         bound = look.cursor
-        examined += look.examined
+        examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX:
             break
     is_more = next(looks, None) is not None
@@ -69,7 +70,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     for look in looks:
         if look.task is not None and action.applies(look.task):
             matching += 1
-        examined += look.examined
+        examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX:
             return TaskCount(matching, look.cursor)
     return TaskCount(matching, None)
@@ -81,22 +82,23 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     The cursor is the sort key of the last task examined.
     """
     bound = state.newest_place + 1 if query.cursor is None else query.cursor
-    tasks = list(islice(state.space(query.namespace).dead.before(bound), EXAMINED_MAX))
+    count = EXAMINED_MAX // (1 + query.filter.surcharge)
+    tasks = list(islice(state.space(query.namespace).dead.before(bound), count))
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str], list[Task]] = {}
-    following = tasks[-1].turn if len(tasks) == EXAMINED_MAX else None
+    following = tasks[-1].turn if len(tasks) == count else None
     examined = 0
     for task in wanted.select(tasks):
         if examined >= EXAMINED_MAX:
             following = bound
             break
         bound = task.turn
-        examined += PATTERN_WORK
+        examined += PATTERN_WORK + surcharge_of_pattern(task)
         pattern = pattern_of(_run_of(task).error)
         if wanted.error is not None and wanted.error != pattern:
             continue
         if wanted.text is not None:
-            examined += work_of(task)
+            examined += work_of(task) + surcharge_of_text(task, wanted.text)
             if not has_text(task, wanted.text):
                 continue
         groups.setdefault((task.kind.type, pattern), []).append(task)

@@ -35,7 +35,8 @@ def _read_address(value: object) -> str:
         port = int(value.rpartition(":")[2])
         if 1 <= port <= _PORT_MAX:
             return value
-    raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {value!r:.64}")
+    shown = field_types.shown(value)
+    raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {shown}")
 
 
 NODE_ID = Field("id", field_types.name(), "The id of the new node.", is_required=True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -22,8 +24,10 @@ from quorate.gateway.schema import queries, requests, schedules
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import FRESH, STALE
+from quorate.gateway.server import turns
 from quorate.gateway.server.calls import Call, Reply
 from quorate.gateway.wire.encoding import decode_stored, is_same
+from quorate.gateway.wire.offload import aside
 
 R = TypeVar("R")
 
@@ -35,7 +39,7 @@ async def list_schedules(call: Call) -> Reply:
     count = schedules.fitting(answered.value.schedules)
     if count < len(answered.value.schedules):
         answered = await call.service.read(replace(query, limit=count), reading)
-    page = [schedules.schedule(view) for view in answered.value.schedules]
+    page = await _all_shown(answered.value.schedules)
     following = queries.cursor_text(queries.SCHEDULES, answered.value.next)
     listed = {"schedules": page, "count": len(page), "next": following}
     return Reply(listed, headers=read_headers(answered, reading))
@@ -47,7 +51,7 @@ async def get_schedule(call: Call) -> Reply:
     name = name_of(call)
     answered = await call.service.read(GetSchedule(name), reading)
     headers = read_headers(answered, reading)
-    return Reply(schedules.schedule(_known(name, answered.value, headers)), headers=headers)
+    return Reply(await _shown(_known(name, answered.value, headers)), headers=headers)
 
 
 async def put(call: Call) -> Reply:
@@ -55,8 +59,9 @@ async def put(call: Call) -> Reply:
     queries.nothing(call.query)
     name = name_of(call)
     defaults = call.service.defaults
+    # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
     request = await call.parse(
-        lambda body: schedules.put(body.value, name, defaults, body.written_in)
+        lambda body: schedules.put(body.value, name, defaults, body.written_in), is_slow=True
     )
     reading = FRESH if request.is_dry_run else STALE
     known = (await call.service.read(GetSchedule(name), reading)).value
@@ -70,7 +75,7 @@ async def put(call: Call) -> Reply:
     change = "created" if changed.is_new else "none" if changed.is_duplicate else "updated"
     view = (await call.service.read_after(GetSchedule(name), committed.index)).value
     # The schedule was stored, even if another request has already deleted it.
-    shown = {**schedules.schedule(view or _ended(command)), "change": change}
+    shown = {**await _shown(view or _ended(command)), "change": change}
     return Reply(shown, 201 if changed.is_new else 200, write_headers(committed))
 
 
@@ -107,7 +112,22 @@ async def _change(call: Call, command: Command[ScheduleChanged | Refused]) -> Re
     committed = await _proposed(call, command)
     name, headers = committed.reply.name, write_headers(committed)
     view = (await call.service.read_after(GetSchedule(name), committed.index)).value
-    return Reply(schedules.schedule(_known(name, view, headers)), headers=headers)
+    return Reply(await _shown(_known(name, view, headers)), headers=headers)
+
+
+async def _shown(view: ScheduleView) -> dict[str, object]:
+    if schedules.is_unplanned(view):
+        return await aside(schedules.schedule, view)
+    return schedules.schedule(view)
+
+
+async def _all_shown(views: Sequence[ScheduleView]) -> list[dict[str, object]]:
+    shown = []
+    for number, view in enumerate(views, start=1):
+        shown.append(await _shown(view))
+        if number % turns.RECORDS_MAX == 0:
+            await asyncio.sleep(0)
+    return shown
 
 
 async def _proposed(call: Call, command: Command[R | Refused]) -> Committed[R]:
@@ -126,6 +146,7 @@ def _ended(command: PutSchedule) -> ScheduleView:
         moments=(),
         is_last_known=True,
         queued_ms=None,
+        backlog=0,
         last=None,
         submitted=0,
         missed=0,

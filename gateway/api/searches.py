@@ -149,6 +149,7 @@ async def _next(service: Service, query: Query[A], index: int, until: float) -> 
         Problem: the search has taken too long, or the node is stopping.
     """
     clock = asyncio.get_running_loop()
+    await asyncio.sleep(0)  # No pause has followed the first step of the search.
     async with service.searching:
         if service.is_stopping:
             raise Problem("stopping", "the node is stopping: use another node")

@@ -85,13 +85,19 @@ class Call(ABC):
 
     @abstractmethod
     async def parse(
-        self, parse: Callable[[Body], T], *, empty: object | None = None, many: str | None = None
+        self,
+        parse: Callable[[Body], T],
+        *,
+        empty: object | None = None,
+        many: str | None = None,
+        is_slow: bool = False,
     ) -> T:
         """Decode the body and return the result of *parse* for it.
 
         *empty* replaces an omitted body; None means that the body is required. *many* is given only
         for batches, and names the field with the list of tasks. A batch may be larger than other
-        bodies, and may have one task per line.
+        bodies, and may have one task per line. With *is_slow*, even a small body is parsed on the
+        thread.
 
         Raises:
             Problem: 400, 408, 413 or 415 if the body cannot be read, or any error that *parse*
@@ -148,7 +154,12 @@ class HttpCall(Call):
         return query
 
     async def parse(
-        self, parse: Callable[[Body], T], *, empty: object | None = None, many: str | None = None
+        self,
+        parse: Callable[[Body], T],
+        *,
+        empty: object | None = None,
+        many: str | None = None,
+        is_slow: bool = False,
     ) -> T:
         if empty is not None and not self._request.can_read_body:
             return parse(Body(empty, Format.JSON))  # Without a body, Content-Type does not matter.
@@ -158,7 +169,7 @@ class HttpCall(Call):
             renewed_caller()  # A body can take minutes to arrive.
             if not content and empty is not None:
                 return parse(Body(empty, _WRITTEN_IN[media]))
-            if len(content) <= INLINE_BYTES_MAX:
+            if len(content) <= INLINE_BYTES_MAX and not is_slow:
                 return _parsed(content, media, parse, many)
             return await aside(_parsed, content, media, parse, many)
 
@@ -315,11 +326,16 @@ class FrameCall(Call):
             raise invalid(errors)
 
     async def parse(
-        self, parse: Callable[[Body], T], *, empty: object | None = None, many: str | None = None
+        self,
+        parse: Callable[[Body], T],
+        *,
+        empty: object | None = None,
+        many: str | None = None,
+        is_slow: bool = False,
     ) -> T:
         del many  # Batches have the same size limit as other frames.
         body = Body(self._body or empty or {}, _MSGPACK)
-        if self._is_large:
+        if self._is_large or is_slow:
             return await aside(parse, body)
         return parse(body)
 

@@ -8,6 +8,7 @@ seconds.
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import ParamSpec, TypeVar
@@ -22,5 +23,22 @@ _thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway-aside")
 
 async def aside(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run *do* on the thread, after earlier work, and return its result."""
-    loop = asyncio.get_running_loop()
-    return await loop.run_in_executor(_thread, lambda: do(*args, **kwargs))
+
+    def run() -> T:
+        try:
+            return do(*args, **kwargs)
+        except Exception as error:
+            _free_locals(error)
+            raise
+
+    return await asyncio.get_running_loop().run_in_executor(_thread, run)
+
+
+def _free_locals(error: BaseException | None) -> None:
+    """Free what the frames of *error* hold, such as the million values of a refused body.
+
+    Otherwise a reference cycle would keep it until the event loop collects garbage.
+    """
+    while error is not None:
+        traceback.clear_frames(error.__traceback__)
+        error = error.__context__

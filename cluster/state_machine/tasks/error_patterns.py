@@ -18,8 +18,12 @@ from quorate.cluster.state_machine.model import Task
 PATTERN_CHARACTERS_MAX = 256
 # The cost of computing one error's pattern, relative to checking one task against a simple filter.
 PATTERN_WORK = 10
+# How many characters of the first line, and of the blanks before it, cost one such check.
+_LINE_CHARACTERS_A_LOOK = 16
+_BLANKS_A_LOOK = 128
 _LINE_CHARACTERS_MAX = 2_048
 _BLANKS = " \t\r\n"
+_LEADING_BLANKS = re.compile(f"[{_BLANKS}]*")
 _DIGIT = re.compile(r"\d", re.ASCII)
 # A quotation mark directly after a letter is treated as an apostrophe and starts no quoted text,
 # except in a bytes literal such as b'…'. Quoted text without a closing quote extends to the end of
@@ -51,7 +55,23 @@ def first_line(error: str | None) -> str:
     """The first line of *error* that is not blank, truncated if it is very long."""
     if error is None:
         return ""
-    return error.lstrip(_BLANKS)[:_LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)
+    start = _start_of(error)
+    return error[start : start + _LINE_CHARACTERS_MAX].partition("\n")[0].rstrip(_BLANKS)
+
+
+def surcharge_of_pattern(task: Task) -> int:
+    """What the pattern of this task's error costs beyond `PATTERN_WORK`, because it is long."""
+    error = None if task.run is None else task.run.error
+    if error is None or len(error) <= PATTERN_WORK * _LINE_CHARACTERS_A_LOOK:
+        return 0
+    line_work = len(first_line(error)) // _LINE_CHARACTERS_A_LOOK
+    return max(0, line_work - PATTERN_WORK) + _start_of(error) // _BLANKS_A_LOOK
+
+
+def _start_of(error: str) -> int:
+    blanks = _LEADING_BLANKS.match(error)
+    assert blanks is not None, "the pattern matches an empty text"
+    return blanks.end()
 
 
 @lru_cache(maxsize=1_024)

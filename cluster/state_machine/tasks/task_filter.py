@@ -51,6 +51,11 @@ class TaskFilter(NamedTuple):
             finished_before_ms=_wall_ms(self.finished_before_ms, calendar_offset_ms),
         )
 
+    @property
+    def surcharge(self) -> int:
+        """What `select` may cost for each task, beyond the one unit of a simple filter."""
+        return 3 if len(self.meta) > 1 else 0
+
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
         """The tasks that match every field except `text` and `error`, in the same order.
 

@@ -16,9 +16,13 @@ from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.sorted_records import Ordered
-from quorate.cluster.state_machine.tasks.error_patterns import PATTERN_WORK, has_pattern
+from quorate.cluster.state_machine.tasks.error_patterns import (
+    PATTERN_WORK,
+    has_pattern,
+    surcharge_of_pattern,
+)
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
-from quorate.cluster.state_machine.tasks.text_search import has_text, work_of
+from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 
 PAGE_BITS: Final = 9  # A page covers 512 consecutive task numbers.
 
@@ -34,6 +38,9 @@ class Look(NamedTuple):
     # The cost of the step, where 1 is the cost of checking one task against simple filters.
     examined: int
     task: Task | None  # A task that matches.
+    # The further cost of a long error, of unpacking, or of much metadata. It is kept apart from
+    # `examined`, because bulk actions ignore it before version 4.
+    surcharge: int = 0
 
 
 class Page:
@@ -112,7 +119,7 @@ class Listing:
                 continue
             end = bisect_left(page.tasks, number, key=_number)
             yield from _looks(reversed(wanted.select(page.tasks[:end])), wanted)
-            yield Look(start, end, None)
+            yield Look(start, end, None, end * wanted.surcharge)
 
     def search_oldest_first(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
         """Like `search`, but find the matching tasks with numbers above *number*, oldest first."""
@@ -123,7 +130,7 @@ class Listing:
                 continue
             tasks = page.tasks[bisect_left(page.tasks, number + 1, key=_number) :]
             yield from _looks(wanted.select(tasks), wanted)
-            yield Look(last, len(tasks), None)
+            yield Look(last, len(tasks), None, len(tasks) * wanted.surcharge)
 
     def extend(self, tasks: Iterable[Task]) -> None:
         """Add tasks in order. Their numbers must be higher than those of all stored tasks."""
@@ -173,15 +180,16 @@ def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
     """Check each task against the `text` and `error` filters, and yield a `Look` for each task."""
     text, error = wanted.text, wanted.error
     for task in tasks:
-        work = 0
+        work = surcharge = 0
         found: Task | None = task
         if error is not None:
-            work = PATTERN_WORK
+            work, surcharge = PATTERN_WORK, surcharge_of_pattern(task)
             found = task if has_pattern(task, error) else None
         if text is not None and found is not None:
             work += work_of(task)
+            surcharge += surcharge_of_text(task, text)
             found = task if has_text(task, text) else None
-        yield Look(task.number, work, found)
+        yield Look(task.number, work, found, surcharge)
 
 
 def _discount(counts: dict[K, int], key: K) -> None:

@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.model import Task
 WORK_MIN = 10
 # Searching this many bytes takes about as long as checking one task against simple filters.
 BYTES_A_LOOK = 200
+_UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
 JSON = "application/json"
 MSGPACK = "application/msgpack"
 _PART_OF_A_NUMBER = re.compile(r"[-+.eE]*\d[-+.eE\d]*", re.ASCII)
@@ -60,6 +61,21 @@ def work_of(task: Task) -> int:
     return WORK_MIN + size // BYTES_A_LOOK
 
 
+def surcharge_of_text(task: Task, text: str) -> int:
+    """What `has_text` may cost beyond `work_of`, because it unpacks msgpack."""
+    needle, size, run = _needle(text), 0, task.run
+    if task.kind.content_type == MSGPACK and _may_be_in(needle, task.payload):
+        size += len(task.payload)
+    result = run.result if run is not None and run.result_content_type == MSGPACK else None
+    if result is not None and _may_be_in(needle, result):
+        size += len(result)
+    return size // _UNPACKED_BYTES_A_LOOK
+
+
+def _may_be_in(needle: _Needle, packed: bytes) -> bool:
+    return needle.may_be_number or needle.plain in packed
+
+
 @lru_cache(maxsize=16)
 def _needle(text: str) -> _Needle:
     in_json = json.dumps(text, ensure_ascii=False)[1:-1].encode()
@@ -72,7 +88,7 @@ def _is_in(needle: _Needle, payload: bytes, content_type: str) -> bool:
         return needle.in_json in payload and _is_in_json(needle, payload)
     if content_type != MSGPACK:
         return needle.plain in payload
-    if needle.plain not in payload and not needle.may_be_number:
+    if not _may_be_in(needle, payload):
         return False
     # The matching bytes could be part of a msgpack header or number. Unpack the payload and search
     # its values to be sure.

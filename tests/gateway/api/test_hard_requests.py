@@ -1,0 +1,101 @@
+"""Requests that are hard to refuse or to answer take a bounded number of steps in one turn."""
+
+from __future__ import annotations
+
+import weakref
+
+import pytest
+
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.connection import Connection
+from quorate.gateway.client.errors import InvalidRequest
+from quorate.gateway.schema import field_types
+from quorate.gateway.wire.offload import aside
+from tests.steps import counting_steps
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+STEPS_MAX = 60_000
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        ([("Accept", "a;," * 2_700)] * 20, 406),
+        ([("Content-Type", "application/json" + ";a=b" * 2_000)], 415),
+    ],
+    ids=["Accept", "Content-Type"],
+)
+async def test_a_long_header_is_refused_in_few_steps(http, headers, status) -> None:
+    with counting_steps() as steps:
+        async with http.post("/tasks", data=b"{}", headers=headers) as answer:
+            assert answer.status == status
+
+    assert steps.most_in_one_turn < STEPS_MAX
+
+
+@pytest.mark.usefixtures("http")
+async def test_a_call_with_many_parameters_is_refused_in_few_steps(url) -> None:
+    parameters = {str(number): 0 for number in range(30_000)}
+
+    async with Client(url) as client:
+        with counting_steps() as steps, pytest.raises(InvalidRequest) as refused:
+            await client.call("tasks", parameters)
+
+    assert steps.most_in_one_turn < STEPS_MAX
+    assert "30,000 parameters, the limit is 1,000" in str(refused.value)
+
+
+@pytest.mark.parametrize("wrap", [list, lambda items: {"a": [items]}], ids=["list", "nested"])
+async def test_an_error_message_reads_only_what_it_shows_of_a_value(wrap) -> None:
+    class Item:
+        def __repr__(self):
+            return "0"
+
+    value = wrap([Item()] * 10_000)
+
+    with counting_steps() as steps, pytest.raises(field_types.Invalid) as refused:
+        field_types.boolean(value)
+
+    assert steps.total < 1_000
+    assert refused.value.errors == (("", f"must be true or false, not {value!r:.64}"),)
+
+
+@pytest.mark.usefixtures("http")
+async def test_schedules_of_one_message_are_not_all_checked_in_one_turn(url) -> None:
+    def hard(number):
+        cron = [f"*,{number},{minute} 2 * 3 0L" for minute in range(16)]
+        task = {"type": "t", "data": 0}
+        return {"name": f"hard-{number}", "cron": cron, "timezone": "Europe/Berlin", "task": task}
+
+    connection = await Connection.open(url)
+    with counting_steps() as steps:
+        asked = [connection.ask("put_schedule", hard(number)) for number in range(10)]
+        answers = [await each for each in asked]
+    await connection.close()
+
+    assert [(each.status, each.value["next"]) for each in answers] == [(201, [])] * 10
+    assert steps.most_in_one_turn < STEPS_MAX
+
+
+async def test_a_refused_body_is_freed_before_its_error_reaches_the_loop() -> None:
+    class Body:
+        pass
+
+    def check(body):
+        raise field_types.refused(f"not {type(body)}")
+
+    def refuse():
+        body = Body()
+        alive.add(body)
+        try:
+            check(body)
+        except field_types.Invalid:
+            raise ValueError("refused") from None
+
+    alive = weakref.WeakSet()
+
+    with pytest.raises(ValueError, match="refused") as _kept:
+        await aside(refuse)
+
+    assert not alive
