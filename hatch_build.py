@@ -35,6 +35,7 @@ STATE_MACHINE = (
     ),
     *("flow_control.unique_tasks", "flow_control.usage"),
     *("memory.quota", "memory.sizes"),
+    *("scheduling.former_isolation", "scheduling.isolation"),
     *("scheduling.paused_queues", "scheduling.queues"),
     *("scheduling.ready_tasks", "scheduling.scheduler", "scheduling.sub_queues"),
     *("scheduling.worker_groups", "scheduling.workers"),

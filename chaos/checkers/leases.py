@@ -104,12 +104,47 @@ class _Waiting(NamedTuple):
         return f"task {self.task_id}, priority {self.priority}, waiting since entry {self.since[0]}"
 
 
+class _Suspects:
+    """The tasks that the cluster may suspect of crashing their workers, according to the events."""
+
+    def __init__(self) -> None:
+        self._suspects: set[str] = set()
+        self._have_lost: set[str] = set()  # The tasks whose last worker was lost.
+        self._workers: dict[str, str | None] = {}  # The worker of each running suspect.
+        # For each lost worker, whether it had a suspect. Its other tasks may then be witnesses.
+        self._lost_workers: dict[str | None, bool] = {}
+
+    def __contains__(self, task_id: str) -> bool:
+        return task_id in self._suspects
+
+    def note(self, event: Event) -> None:
+        """Update the suspects with the next event."""
+        if event.kind == "worker_lost":
+            self._lost_workers[event.worker_id] = event.worker_id in self._workers.values()
+        task_id = event.task_id
+        if task_id is None:
+            return
+        if event.kind == "leased" and task_id in self._suspects:
+            self._workers[task_id] = event.worker_id
+        elif event.kind in _ENDS_LEASE:
+            self._workers.pop(task_id, None)
+        if event.kind == "failed" and event.worker_id in self._lost_workers:
+            self._suspects.add(task_id)
+        elif event.error == WORKER_LOST:
+            if task_id in self._have_lost or self._lost_workers.get(event.worker_id):
+                self._suspects.add(task_id)
+            self._have_lost.add(task_id)
+        elif _clears_suspect(event):
+            self._suspects.discard(task_id)
+            self._have_lost.discard(task_id)
+
+
 class _Queues:
     """The waiting tasks and their positions, as far as the events show them.
 
-    A released task returns to its position. If its worker was lost, the task either keeps its
-    position or, if it is blamed for the loss, moves to the back. The events do not say which, so
-    each task has an earliest and a latest possible position.
+    A released task returns to its position. If a suspect's worker was lost, the task either keeps
+    its position or, if it is on trial, moves to the back. The events do not say which, so each task
+    has an earliest and a latest possible position.
     """
 
     def __init__(self, asked: Mapping[str, tuple[_SubQueue, int]]) -> None:
@@ -119,21 +154,14 @@ class _Queues:
         self._earliest: dict[str, _Waiting] = {}
         self._latest: dict[str, _Waiting] = {}
         self._waiting: set[str] = set()  # Without the suspects.
-        self._suspects: set[str] = set()  # Tasks that must run alone, because a worker was lost.
-        self._lost_workers: set[str | None] = set()
+        self._suspects = _Suspects()
 
     def note(self, event: Event) -> None:
         """Update the positions with the next event."""
-        if event.kind == "worker_lost":
-            self._lost_workers.add(event.worker_id)
+        self._suspects.note(event)
         task_id = event.task_id
         if task_id is None or task_id not in self._asked:
             return
-        is_killed = event.kind == "failed" and event.worker_id in self._lost_workers
-        if is_killed or event.error == WORKER_LOST:
-            self._suspects.add(task_id)
-        elif _clears_suspect(event):
-            self._suspects.discard(task_id)
         if event.status != "pending" or event.kind == "removed":
             self._waiting.discard(task_id)
         elif task_id not in self._waiting:
@@ -157,7 +185,7 @@ class _Queues:
         back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
         if event.kind != "released" or task_id not in self._latest:
             self._earliest[task_id] = self._latest[task_id] = back
-        elif event.error == WORKER_LOST:
+        elif event.error == WORKER_LOST and task_id in self._suspects:
             self._latest[task_id] = back
         if task_id not in self._suspects:
             self._waiting.add(task_id)
@@ -172,9 +200,10 @@ def order(evidence: Evidence) -> Verdict:
 
     Tasks of equal priority are leased first in, first out. A task may be leased before a task of
     higher priority only if it has waited longer, by five minutes for each priority level between
-    them. A task whose worker was lost must wait for a worker that runs nothing else, so it is not
-    checked until a worker reports on it or it is cancelled. A task with an ordering key is not
-    checked, because no event says when it gets the key.
+    them. A task keeps its position when it loses a worker. After a second loss in a row, or one
+    beside a suspect, it may have to wait for a suitable worker, so it is not checked until a worker
+    reports on it or it is cancelled. A task with an ordering key is not checked, because no event
+    says when it gets the key.
     """
     asked = _asked(evidence)
     queues = _Queues(asked)
@@ -210,7 +239,7 @@ def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
 
 
 def _clears_suspect(event: Event) -> bool:
-    """Whether the task need not run alone after *event*.
+    """Whether the task is no suspect after *event*.
 
     A suspect stays a suspect if it times out, if its lease never arrives, or if its worker leaves.
     """

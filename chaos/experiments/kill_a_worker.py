@@ -49,8 +49,8 @@ SHEET = Sheet(
     prediction="How many of the twenty tasks are lost? How many run twice, and after how long?",
     explanation=(
         "A worker holds its tasks under leases, which its heartbeats renew. A dead worker sends no"
-        " heartbeats, so its session expires and its tasks are released. Each released task then"
-        " runs alone on a worker, because any of these tasks may have crashed the first worker."
+        " heartbeats, so its session expires and its tasks are released. The other worker then"
+        " runs them again, side by side."
         " The interrupted run is counted in the task's deliveries, but does not use up one of its"
         " attempts."
     ),

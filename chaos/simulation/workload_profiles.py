@@ -253,6 +253,25 @@ PROFILES: dict[str, WorkloadProfile] = {
             "deadly": (0.05, 0.15),
         },
     ),
+    "long-tasks": WorkloadProfile(
+        "some tasks run for over a minute, and some kill their workers, at once or at their end",
+        (generators.kill, generators.change_leader),
+        (60.0, 90.0),
+        {
+            "nodes": (3,),
+            "seconds": (330.0,),  # A task needs four minutes to be convicted of late crashes.
+            "submitters": (1,),
+            "workers": (2,),
+            "readers": (0,),
+            "stewards": (0,),
+            "pause_seconds": (2.0,),
+            "burst": (1,),
+            "payload_bytes": (16,),
+            "lease_seconds": (8.0,),
+            "deadly": (0.0, 0.1),
+            "long": (0.05,),
+        },
+    ),
     "estranged": WorkloadProfile(
         "only one node loses contact with the leader",
         (sequences.estrange,),

@@ -129,6 +129,8 @@ class Register(Command[Registered | Refused]):
     namespace: str = DEFAULT_NAMESPACE
     # The version of the user's program.
     code_version: str | None = field(default=None, metadata={"since": 3})
+    # Whether all handlers run in child processes, so that they seldom crash the worker.
+    has_child_processes: bool = field(default=False, metadata={"since": 4})
 
 
 class Offered(NamedTuple):

@@ -24,8 +24,8 @@ from quorate.cluster.state_machine.model import (
     due_key,
 )
 from quorate.cluster.state_machine.schedules import invariants as schedule_invariants
+from quorate.cluster.state_machine.scheduling import former_isolation, isolation, workers
 from quorate.cluster.state_machine.scheduling import invariants as scheduling_invariants
-from quorate.cluster.state_machine.scheduling import workers
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.cluster.state_machine.state import State, by_number, by_timeout
 from quorate.cluster.state_machine.tasks import leases, outcomes, suspects, timers, transitions
@@ -180,15 +180,29 @@ def _members(state: State) -> Iterator[str]:
             yield f"worker {worker.id}: the flag is_reserved and the set groups.reserved disagree"
 
 
-def _suspects(state: State) -> Iterator[str]:
-    """A task whose worker was lost runs alone, and waits only while no worker is free for it."""
+def _running_suspects(state: State) -> Iterator[str]:
+    """No worker holds more suspects than these allow. In version 3, a suspect runs alone."""
+    expected: dict[int, dict[int, int]] = {}
     for worker in _all_workers(state):
         tasks = state.spaces[worker.namespace].tasks
-        held = [tasks.get(task_id) for task_id in worker.leases.values()]
-        runs = [None if task is None else task.run for task in held]
-        is_alone = len(runs) == 1 or worker.status is WorkerStatus.LOST
-        if any(run is not None and run.is_suspect for run in runs) and not is_alone:
-            yield f"worker {worker.id} runs a suspect with {len(runs) - 1} other tasks"
+        held = {token: tasks.get(task_id) for token, task_id in worker.leases.items()}
+        limits = {
+            token: task.run.suspects_max
+            for token, task in held.items()
+            if task is not None and task.run is not None and task.run.is_suspect
+        }
+        if not limits or worker.status is WorkerStatus.LOST:
+            continue
+        expected[worker.number] = limits
+        together = len(limits if state.machine_version >= suspects.HALVING_FROM else held)
+        if together > max(1, min(limits.values())):
+            yield f"worker {worker.id} runs a suspect with {together - 1} other tasks"
+    if state.groups.suspects_of != expected:
+        yield "groups.suspects_of does not match the leases of suspects"
+
+
+def _suspects(state: State) -> Iterator[str]:
+    """A suspect waits only while no worker is free for it."""
     for sub_queue in state.ready.suspects:
         there = sub_queue.partition.suspects.values()
         if sub_queue not in there or sub_queue.tasks.first is None:
@@ -199,9 +213,12 @@ def _suspects(state: State) -> Iterator[str]:
         if (
             state.units_left
             and not sub_queue.partition.is_paused
-            and suspects.is_admitted(state, sub_queue)
+            and isolation.is_admitted(state, sub_queue)
         ):
-            free = suspects.free_worker(state, suspects.groups_of(sub_queue))
+            if state.machine_version >= suspects.HALVING_FROM:
+                free = isolation.free_worker(state, sub_queue)
+            else:
+                free = former_isolation.free_worker(state, isolation.groups_of(sub_queue))
             if free is not None:
                 key = sub_queue.partition.key
                 yield (
@@ -277,6 +294,7 @@ _RULES = (
         scheduling_invariants.check,
         flow_invariants.check,
     ),
-    *(_due, _sessions, _members, _suspects, queue_invariants.check, history_invariants.check),
+    *(_due, _sessions, _members, _running_suspects, _suspects),
+    *(queue_invariants.check, history_invariants.check),
     schedule_invariants.check,
 )

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 SLOTS_MAX: Final = 1_000
 AHEAD_TYPES_MAX: Final = 100  # How many task types a worker may prefetch.
 PAYLOAD_BYTES_MAX: Final = 1 << 20  # Limit for a payload, a result, an error or a progress report.
-# A task becomes a dead letter when its worker is lost this many times in a row.
+# A task becomes a dead letter when it is blamed for this many lost workers in a row.
 DELIVERIES_KILLED_MAX = 3
 
 
@@ -219,8 +219,8 @@ class Run:
     leased_at_ms: int | None = None  # Cluster time of the newest lease.
     attempts: int = 0
     deliveries: int = 0
-    # How many workers in a row were lost while they ran the task. If `is_suspect` is set, only
-    # workers that had no other task are counted.
+    # How many workers in a row were lost while they ran the task. If `is_suspect` or `losses` is
+    # set, only workers that had no other task are counted.
     killed: int = 0
     cancel_requested: bool = False
     progress: bytes | None = None
@@ -230,13 +230,19 @@ class Run:
     error: str | None = None
     # Transitions after the submission, packed by `event_history.py`.
     timeline: tuple[Any, ...] = (0,)
-    # Whether the task must run in isolation because its worker was lost: see `suspects.py`.
+    # Whether the task may have crashed its workers: see `suspects.py`.
     is_suspect: bool = False
     # The `Worker.number` of each worker that has failed to start the task since its last attempt.
     unstarted_by: tuple[int, ...] = ()
     # The exceptions of the newest failed attempts, oldest first.
     exceptions: tuple[RaisedException, ...] = ()
     code_version: str | None = None  # The version of the code that ran the task last.
+    losses: int = 0  # How many workers in a row were lost while they ran the task.
+    # For a suspect: how many suspects its worker may hold, including this one. 0: it is on trial.
+    suspects_max: int = 0
+    # How many workers were lost while they ran the task on trial, and other tasks beside it.
+    killed_in_company: int = 0
+    witness_of: str | None = None  # The task on trial beside which this one lost its last worker.
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
 
@@ -285,8 +291,9 @@ def blank_run() -> Run:
     run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
     run.progress = run.progress_content_type = run.result = run.result_content_type = None
-    run.error = run.code_version = None
+    run.error = run.code_version = run.witness_of = None
     run.attempts = run.deliveries = run.killed = 0
+    run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = False
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()
@@ -374,14 +381,15 @@ class Worker:
     # lowest token gets the next task.
     newest_token: int = 0
     is_silent: bool = False  # If true, the worker gets no tasks until it sends a message.
-    # If true, the worker gets no other task until it has run a suspect (a task whose previous
-    # worker was lost) in isolation.
+    # If true, the worker gets no other tasks, so that a task can run alone: see `isolation.py`.
     is_reserved: bool = False
     blocked_slots: int = 0  # How many slots cannot take tasks, according to the last heartbeat.
     code_version: str | None = None  # The version of the user's program, if the worker states it.
     attempts_failed: int = 0  # How many attempts failed. They also count in `tasks_processed`.
     # How many tasks of each type the worker wants to prefetch: see `Offer`.
     ahead: tuple[tuple[str, int], ...] = ()
+    has_child_processes: bool = False  # Whether all handlers run in child processes.
+    reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     seat: tuple[int, int, int] | None = None
 

@@ -103,6 +103,7 @@ class WorkerView(NamedTuple):
     code_version: str | None
     attempts_failed: int
     leased_ahead: int = 0  # How many prefetched tasks are waiting in the worker for a slot.
+    has_child_processes: bool = False
 
     @property
     def current_tasks(self) -> tuple[str, ...]:

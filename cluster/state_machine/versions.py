@@ -17,7 +17,7 @@ Version 3:
 - A worker keeps each task for at least `lease_ms`, and all its messages renew the session
   (`leases.renew`).
 - When a worker is lost, each of its tasks is retried in isolation. The loss is counted against a
-  task only if the worker had no other task (`suspects.py`).
+  task only if the worker had no other task (`former_isolation.py`).
 - Workers set default options for their task types (`type_options.py`).
 - A run whose handler could not start does not count as an attempt (`outcomes.fail_unstarted`).
 - A task keeps the exceptions of its failed attempts (`exceptions.py`).
@@ -35,12 +35,15 @@ Version 3:
 
 Version 4:
 - Snapshots have format 3 (`snapshot/format.py`).
+- The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
+  and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
 """
 
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import suspects
 
 NEWEST_VERSION = 4  # The newest version that this program supports.
 
@@ -49,5 +52,7 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
     """Switch to a later state machine version. The version never goes down."""
     if command.version <= state.machine_version:
         return Noted(is_news=False)
+    if state.machine_version < suspects.HALVING_FROM <= command.version:
+        suspects.adopt(state)
     state.machine_version = command.version
     return Noted(is_news=True)

@@ -195,6 +195,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         code_version=worker.code_version,
         attempts_failed=worker.attempts_failed,
         leased_ahead=len(worker.leases) - len(running),
+        has_child_processes=worker.has_child_processes,
     )
 
 

@@ -6,9 +6,11 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.model import PENDING, SharedKind, Task, TaskStatus, key_of
+from quorate.cluster.state_machine.model import PENDING, Run, SharedKind, Task, TaskStatus, key_of
+from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 
 
 class Waiting(NamedTuple):
@@ -45,7 +47,7 @@ def waiting(state: State, task: Task) -> Waiting:
         _for_key(task)
         or _for_gate(state, kind)
         or _for_saving(state, task)
-        or _for_slot(task, groups)
+        or _for_slot(state, task, groups)
     )
 
 
@@ -113,15 +115,32 @@ def _for_saving(state: State, task: Task) -> Waiting | None:
     return Waiting(reason, f"{subject} is saved for a task that is ahead in line{needs}")
 
 
-def _for_slot(task: Task, groups: list[WorkerGroup]) -> Waiting:
+def _for_slot(state: State, task: Task, groups: list[WorkerGroup]) -> Waiting:
     if all(group.node.is_suspended for group in groups):
         return Waiting("slot", "the leader cannot reach any node with a worker for this task")
     blocked_slots = sum(group.blocked_slots for group in groups)
     if task.run is not None and task.run.is_suspect:
-        reason, detail = "free_worker", "the task must run alone, and all workers have other tasks"
+        reason, detail = "free_worker", _why_suspect_waits(task.run)
     else:
         reason, detail = "slot", "no worker that can run this task has a free slot"
+    reserved = [each for each in isolation.reserved_in(state, groups) if each.free_slots]
+    if reserved and state.machine_version >= HALVING_FROM:
+        until_ms = min(isolation.reserved_until_ms(worker) for worker in reserved)
+        seconds = -(-(until_ms - state.now.cluster_ms) // 1_000)
+        detail += (
+            f"; a worker is reserved for up to {seconds} s more, "
+            "so that a task that may have crashed its workers can run alone"
+        )
     if blocked_slots:
         slots = "1 slot is" if blocked_slots == 1 else f"{blocked_slots} slots are"
         detail += f"; {slots} blocked by handlers that do not stop"
     return Waiting(reason, detail)
+
+
+def _why_suspect_waits(run: Run) -> str:
+    if not run.suspects_max:
+        return "the task must run alone, and all workers have other tasks"
+    return (
+        "the task may have crashed a worker, and each worker is full "
+        "or runs as many such tasks as it may"
+    )

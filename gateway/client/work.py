@@ -20,6 +20,7 @@ class WorkerSession(TypedDict, total=False):
     tags: Sequence[str]
     slots: int
     code_version: str
+    child_processes: bool  # Whether all handlers run in child processes.
 
 
 class Work(Calls):

@@ -199,10 +199,10 @@ export function ofWorkers(workers) {
 
 /**
  * Whether at least two workers were lost while they ran this task. The last of these workers must
- * have run no other task.
+ * have run no other task that may have crashed it.
  */
 export const hasLostWorkers = ({ error, deliveries, status }) =>
-	/^the worker was lost .*while it ran only this task/.test(error) &&
+	/^the worker was lost .*(ran only this task|in a row .* alone next|and no other)/.test(error) &&
 	deliveries - (status === "processing") > 1;
 
 /** Whether a task began to run in the last ten minutes. */

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.scheduling.workers import (
 )
 from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_RETRIED_FROM
+from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 from quorate.gateway.schema import request_bodies, worker_bodies
 from quorate.gateway.schema.fields import Members
 from quorate.gateway.schema.submissions import bounded, type_options_of
@@ -75,6 +76,7 @@ def register(body: object, standard: SubmitDefaults, *, node: str, rules: int = 
         slots=members[worker_bodies.SLOTS],
         node=node,
         code_version=members.get(worker_bodies.CODE_VERSION, None) if is_version_known else None,
+        has_child_processes=members[worker_bodies.CHILD_PROCESSES] and rules >= HALVING_FROM,
     )
     named = members.get(worker_bodies.OPTIONS, None)
     if named is None:

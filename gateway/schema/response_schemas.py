@@ -305,6 +305,7 @@ WORKER = Answer(
             **COUNT,
             "description": "Number of failed attempts. `tasks_processed` includes them.",
         },
+        child_processes={**BOOLEAN, "description": "Whether all handlers run in child processes."},
         code_version=or_null(TEXT),
         started_at=TIME,
         last_heartbeat=TIME,

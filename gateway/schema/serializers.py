@@ -108,6 +108,7 @@ def worker(view: WorkerView) -> dict[str, object]:
         "leased_ahead": view.leased_ahead,
         "tasks_processed": view.tasks_processed,
         "attempts_failed": view.attempts_failed,
+        "child_processes": view.has_child_processes,
         "code_version": view.code_version,
         "started_at": timestamps.written(view.started_at_ms),
         "last_heartbeat": timestamps.written(view.last_heartbeat_ms),

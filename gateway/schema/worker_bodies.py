@@ -61,6 +61,13 @@ CODE_VERSION = Field(
     "The version of your code that this worker runs, such as a commit. It is shown with the worker "
     "and with the tasks that it ran.",
 )
+CHILD_PROCESSES = Field(
+    "child_processes",
+    field_types.boolean,
+    "Whether all handlers run in child processes. If so, a task is suspected of crashing this "
+    "worker only when it has lost five workers in a row, instead of two.",
+    default=False,
+)
 # Options that a task type can have, in the order of the state machine's `TypeOptions`.
 TYPE_OPTIONS = (
     *(QUEUE, PRIORITY, MAX_ATTEMPTS, BACKOFF, TIMEOUT, TTL, RETENTION, REQUIRES, META),
@@ -78,7 +85,8 @@ OPTIONS = Field(
     "is listed in `types` but not here, its previously stored defaults are removed.",
 )
 REGISTRATION = Shape(
-    "Registration", WORKER_ID, QUEUES, TYPES, TAGS, SLOTS, NAME, CODE_VERSION, OPTIONS
+    "Registration",
+    *(WORKER_ID, QUEUES, TYPES, TAGS, SLOTS, NAME, CODE_VERSION, OPTIONS, CHILD_PROCESSES),
 )
 
 WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)

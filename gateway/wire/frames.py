@@ -24,7 +24,7 @@ from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
 
 _LATER_MEMBERS: Mapping[str, frozenset[str]] = {
     "submit": frozenset({"argument"}),
-    "register": frozenset({"options", "code_version"}),
+    "register": frozenset({"options", "code_version", "child_processes"}),
     "offer": frozenset({"ahead"}),
     "fail": frozenset({"started", "exception"}),
     "heartbeat": frozenset({"blocked_slots"}),

@@ -65,9 +65,7 @@ async def _reason(client: Client, task: Object) -> str:
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
             return _unserved(task)
-        case "pending", "free_worker":
-            return "the task lost its worker, and waits for a worker that has no other tasks"
-        case "pending", "key" | "queue" | "tenant" | "rate":
+        case "pending", "key" | "queue" | "tenant" | "rate" | "free_worker":
             return str(task["waiting_detail"])
         case "pending", str(reason) if reason.startswith("limit:"):
             return str(task["waiting_detail"])

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 
 from quorate.node.worker.actions import Object
 
+CHILD_PROCESSES = "child_processes"  # Nodes of version 0.2 refuse this field of a registration.
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Description:
@@ -20,6 +22,7 @@ class Description:
     tags: tuple[str, ...] = ()
     code_version: str | None = None
     options: Mapping[str, Object] | None = None  # Options by task type.
+    has_child_processes: bool = False  # Whether all handlers run in child processes.
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
 
     def registration(self, worker_id: str) -> Object:
@@ -36,6 +39,8 @@ class Description:
             body["code_version"] = self.code_version
         if self.options is not None:
             body["options"] = self.options
+        if self.has_child_processes:
+            body[CHILD_PROCESSES] = True
         return body
 
     def without(self, field: str | None) -> Description:

@@ -18,7 +18,7 @@ from typing import Any
 
 from quorate.node.worker.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.node.worker.ahead import Ahead
-from quorate.node.worker.description import Description
+from quorate.node.worker.description import CHILD_PROCESSES, Description
 from quorate.node.worker.held_leases import HeldLeases, Hold
 from quorate.node.worker.outcomes import Outcome
 
@@ -225,6 +225,10 @@ class Session:
             self._leave_if_done()
         elif value.get("code") in _SESSION_OVER:
             self._register_again()
+        elif status == _INVALID and _is_refused(CHILD_PROCESSES, ask, value):
+            # The next registration tries the field again, because the node may be upgraded by then.
+            body = {name: each for name, each in ask.body.items() if name != CHILD_PROCESSES}
+            self.calls.ask("register", body)
         elif status == _INVALID and ask.body.get("options"):
             self._register_without(value["errors"])
         else:
@@ -331,3 +335,8 @@ class Session:
             self.calls.ask(ask.name, ask.body, ask.token, after_seconds=AGAIN_SECONDS)
         elif self._is_newest(ask):
             self._offer(after_seconds=AGAIN_SECONDS)
+
+
+def _is_refused(field: str, ask: Ask, problem: Object) -> bool:
+    """Whether a call had *field*, and the node's answer names it as invalid."""
+    return field in ask.body and any(each["field"] == field for each in problem.get("errors", ()))

@@ -106,6 +106,7 @@ class TaskWorker:
                 tags=tuple(settings.tags),
                 code_version=settings.code_version,
                 options=options_of(self._handlers),
+                has_child_processes=all(each.in_process for each in self._handlers.values()),
                 lease_ahead=settings.lease_ahead,
             ),
             new_id,

@@ -14,6 +14,7 @@ from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.events import Event
 
 EVENTS = {
+    "dies": {"kind": "worker_lost"},
     "submitted": {"kind": "submitted", "status": "pending"},
     "leased": {"kind": "leased", "status": "processing"},
     "released": {"kind": "released", "status": "pending"},
@@ -27,11 +28,15 @@ EVENTS = {
     "retried": {"kind": "ready", "status": "pending"},
 }
 RUNS = "a submitted, a leased"
-RUNS_ALONE = f"{RUNS}, a lost, a leased"
-RETURNS = "a lost, a leased, a released"
+RUNS_AGAIN = f"{RUNS}, a lost, a leased"
+RUNS_ALONE = f"{RUNS_AGAIN}, a lost, a leased"
+RETURNS = "a lost, a leased, a lost, a leased, a released"
 
 IN_ORDER = {
-    "a suspect waits for an idle worker": f"{RUNS}, a lost, b submitted, b leased",
+    "a suspect waits for an idle worker": f"{RUNS_AGAIN}, a lost, b submitted, b leased",
+    "a witness waits for a worker without a trial": (
+        f"{RUNS_ALONE}, b submitted, b leased, - dies, b lost, c submitted, c leased"
+    ),
     "a blamed task has moved to the back": f"{RUNS}, b submitted, {RETURNS}, b leased",
     "a task that is not blamed keeps its position": f"{RUNS}, b submitted, {RETURNS}, a leased",
     "a suspect was not delivered": f"{RUNS_ALONE}, a undelivered, b submitted, b leased",
@@ -39,9 +44,13 @@ IN_ORDER = {
     "a retried deadly task runs alone": f"{RUNS}, a killed, a retried, b submitted, b leased",
 }
 OUT_OF_ORDER = {
+    "a task that lost one worker is overtaken": f"{RUNS}, a lost, b submitted, b leased",
+    "losses with a report between them make no suspect": (
+        f"{RUNS_AGAIN}, a released, a leased, a lost, b submitted, b leased"
+    ),
     "a released task is overtaken": f"{RUNS}, b submitted, a released, b leased",
     "a task that came after the loss overtakes": (
-        f"{RUNS}, a lost, b submitted, a leased, a released, b leased"
+        f"{RUNS_AGAIN}, a lost, b submitted, a leased, a released, b leased"
     ),
     "a former suspect overtakes an older task": (
         f"b submitted, b leased, {RUNS}, {RETURNS}, b released, a leased"
@@ -59,7 +68,7 @@ OUT_OF_ORDER = {
 
 
 def status_of(story: str) -> Status:
-    rows = [Row("client", "submit", {"id": id_}, "r", 1.0, 1.0, Type.OK, {}) for id_ in "ab"]
+    rows = [Row("client", "submit", {"id": id_}, "r", 1.0, 1.0, Type.OK, {}) for id_ in "abc"]
     events = [Event(0, 0, 1, 0, "worker_lost", worker_id="dead")]
     for at, step in enumerate(story.split(", "), start=1):
         task_id, what = step.split()

@@ -6,13 +6,14 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.cluster.state_machine.model import Worker
-from quorate.cluster.state_machine.scheduling import workers
+from quorate.cluster.state_machine.model import Run, Task, Worker
+from quorate.cluster.state_machine.scheduling import isolation, workers
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import suspects
 
 PROFILE = "deadly-tasks"
+LONG_PROFILE = "long-tasks"
 
 
 @planted(
@@ -43,23 +44,26 @@ def _dead_workers_served(stack: ExitStack) -> None:
 
 @planted(
     "deaths-charged-to-all",
-    removes="a task is blamed for a lost worker only if it ran alone",
+    removes="a task is not blamed for a lost worker whose other tasks are as suspect",
     profile=PROFILE,
 )
 def _deaths_charged_to_all(stack: ExitStack) -> None:
-    def charge(state: State, worker: Worker) -> None:
-        for task_id in worker.leases.values():
-            run = state.spaces[worker.namespace].tasks[task_id].run
-            assert run is not None, "a running task must have `run` set"
-            run.killed += 1
-            run.is_suspect = True
+    def make(original: Any) -> Any:
+        def charge(state: State, worker: Worker) -> None:
+            original(state, worker)
+            for task_id in worker.leases.values():
+                run = state.spaces[worker.namespace].tasks[task_id].run
+                assert run is not None, "a running task must have `run` set"
+                run.killed = run.losses
 
-    replace(stack, suspects, "charge", lambda _original: charge)
+        return charge
+
+    replace(stack, suspects, "charge", make)
 
 
 @planted(
     "suspects-in-company",
-    removes="a task that may have killed a worker runs alone",
+    removes="a task on trial for killing workers runs alone at first",
     profile=PROFILE,
 )
 def _suspects_in_company(stack: ExitStack) -> None:
@@ -71,3 +75,72 @@ def _suspects_in_company(stack: ExitStack) -> None:
 )
 def _deadly_tasks_for_ever(stack: ExitStack) -> None:
     replace(stack, suspects, "DELIVERIES_KILLED_MAX", lambda maximum: 100 * maximum)
+
+
+@planted(
+    "suspected-at-once", removes="after one lost worker, tasks run side by side", profile=PROFILE
+)
+def _suspected_at_once(stack: ExitStack) -> None:
+    replace(stack, suspects, "LOSSES_SUSPECTED", lambda _losses: 1)
+
+
+@planted(
+    "child-processes-ignored",
+    removes="with handlers in child processes, suspicion begins at the fifth loss",
+    profile=PROFILE,
+)
+def _child_processes_ignored(stack: ExitStack) -> None:
+    replace(stack, suspects, "LOSSES_SUSPECTED_IN_PROCESSES", lambda _losses: 1)
+
+
+@planted(
+    "suspects-not-halved", removes="each loss halves the suspects on a worker", profile=PROFILE
+)
+def _suspects_not_halved(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def narrow(runs: list[Run]) -> None:
+            original(runs)
+            for run in runs:
+                run.suspects_max = len(runs) if len(runs) > 1 else 0
+
+        return narrow
+
+    replace(stack, suspects, "_narrow", make)
+
+
+@planted("alone-for-ever", removes="a task runs alone for a minute at most", profile=LONG_PROFILE)
+def _alone_for_ever(stack: ExitStack) -> None:
+    replace(stack, isolation, "RESERVED_MS", lambda minute: 100 * minute)
+
+
+@planted(
+    "late-crashes-forgiven",
+    removes="a task that kills its workers after its minute alone finally fails",
+    profile=LONG_PROFILE,
+)
+def _late_crashes_forgiven(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def call_witnesses(accused: Task, runs: list[Run]) -> None:
+            original(accused, runs)
+            assert accused.run is not None, "a running task must have `run` set"
+            accused.run.killed_in_company = 0
+
+        return call_witnesses
+
+    replace(stack, suspects, "_call_witnesses", make)
+
+
+@planted(
+    "witnesses-unheard",
+    removes="a task on trial is not blamed for the killers that join it",
+    profile=LONG_PROFILE,
+)
+def _witnesses_unheard(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def count(state: State, worker: Worker, run: Run) -> None:
+            run.witness_of = None
+            original(state, worker, run)
+
+        return count
+
+    replace(stack, suspects, "_count", make)

@@ -36,6 +36,8 @@ from quorate.cluster.state_machine.queries import Count, GetTask, Query
 REPEATS_MAX = 6
 QUEUES = ("default", "mail")
 DEADLY = "deadly"  # The type of tasks that kill their workers.
+LONG = "long"  # The type of tasks that run for more than a minute.
+LONG_DEADLY = "long-deadly"  # The type of tasks that kill their workers after more than a minute.
 TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
 LIMITS = ("api", "disk")
@@ -147,6 +149,7 @@ class Submitter(Client):
     burst = 1
     payload_bytes = 16
     deadly = 0.0
+    long = 0.0
     is_limited = False  # Whether tasks use flow control: keys, tenants, limits and uniqueness.
     _tasks = 0
 
@@ -183,7 +186,7 @@ class Submitter(Client):
         roll = self.dice
         return NewTask.of(
             f"{self.name}-{self._tasks}",
-            DEADLY if self.deadly and roll.random() < self.deadly else roll.choice(TYPES),
+            self._new_type(),
             roll.randbytes(roll.randint(0, self.payload_bytes)),
             "application/octet-stream",
             queue=roll.choice(QUEUES),
@@ -199,6 +202,14 @@ class Submitter(Client):
             left_out=roll.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
             **(self._flow_control() if self.is_limited and self.knows(FLOW_CONTROL_FROM) else {}),
         )
+
+    def _new_type(self) -> str:
+        roll = self.dice
+        if self.deadly and roll.random() < self.deadly:
+            return DEADLY
+        if self.long and roll.random() < self.long:
+            return roll.choice((LONG, LONG_DEADLY))
+        return roll.choice(TYPES)
 
     def _flow_control(self) -> dict[str, Any]:
         """Return random flow control options for a task. Often only one is chosen."""

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
-from quorate.chaos.simulation.clients.clients import DEADLY, QUEUES, TYPES, Client
+from quorate.chaos.simulation.clients.clients import (
+    DEADLY,
+    LONG,
+    LONG_DEADLY,
+    QUEUES,
+    TYPES,
+    Client,
+)
 from quorate.chaos.simulation.history import Attempt, Outcome
+from quorate.chaos.simulation.hosts.clock import dice
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.state_machine.commands import (
     Complete,
@@ -30,6 +39,9 @@ from quorate.cluster.state_machine.queries import WorkerLeases
 AHEAD = 2
 # The probability that a worker simulates a deployment of new code before it asks for tasks.
 DEPLOYED = 0.1
+LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
+OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
+IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
 
 
 class Worker(Client):
@@ -38,6 +50,8 @@ class Worker(Client):
     pause_seconds = 0.2
     slots = 3
     _sessions = 0
+    # The runs that go on while the worker does other work, each with the time at which it ends.
+    _going: dict[Lease, float]
 
     async def run(self) -> None:
         while True:
@@ -46,15 +60,22 @@ class Worker(Client):
 
     async def _session(self, worker_id: str, home: SimulatedNode) -> None:
         version = f"v{self._sessions}" if self.knows(3) else None
-        joined = await self.write_until_known(
-            lambda tag: Register(
-                worker_id, tag, QUEUES, (), (), self.slots, home.name, code_version=version
-            ),
-            node=home,
+        register = Register(
+            worker_id,
+            "",
+            QUEUES,
+            (),
+            (),
+            self.slots,
+            home.name,
+            code_version=version,
+            has_child_processes=self.knows(4) and dice(0, worker_id).random() < IN_PROCESSES,
         )
+        joined = await self.write_until_known(lambda tag: replace(register, name=tag), node=home)
         if joined.outcome is not Outcome.OK or isinstance(joined.value, Refused):
             return
         epoch = 0
+        self._going = {}
         while True:
             if self.dice.random() < DEPLOYED and self.knows(3):
                 await self._set_options()
@@ -64,10 +85,8 @@ class Worker(Client):
                 return
             await self.rest(self.pause_seconds)
             leases = await self._leases(worker_id, offered)
-            for lease in leases:
-                if lease.type == DEADLY:
-                    return  # The task kills the worker, which abandons all its tasks and restarts.
-                await self._finish(lease)
+            if not await self._work(leases):
+                return  # A task has killed the worker, which abandons all its tasks and restarts.
             heartbeat = await self._heartbeat(worker_id, leases, home)
             if _is_over(heartbeat):
                 return
@@ -76,6 +95,25 @@ class Worker(Client):
                 return
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
+
+    async def _work(self, leases: tuple[Lease, ...]) -> bool:
+        """Run new tasks, and end the runs whose time is over. False if a task kills the worker."""
+        going = {lease.token for lease in self._going}
+        for lease in leases:
+            if lease.type == DEADLY:
+                return False
+            if lease.token in going:
+                continue
+            if lease.type in (LONG, LONG_DEADLY):
+                self._going[lease] = self.world.now + LONG_SECONDS
+            else:
+                await self._finish(lease)
+        for lease in [each for each, end in self._going.items() if end <= self.world.now]:
+            if lease.type == LONG_DEADLY:
+                return False
+            del self._going[lease]
+            await self._complete(lease)
+        return True
 
     async def _set_options(self) -> None:
         """Set the options of the task types, as a worker does after a deployment."""
@@ -87,7 +125,7 @@ class Worker(Client):
         self, worker_id: str, leases: tuple[Lease, ...], home: SimulatedNode
     ) -> Attempt:
         """Send a heartbeat through the connected node."""
-        tokens = tuple(lease.token for lease in leases)
+        tokens = tuple(dict.fromkeys(lease.token for lease in (*leases, *self._going)))
         return await self.write(lambda _tag: Heartbeat(worker_id, tokens, home.name), node=home)
 
     def _offer(self, worker_id: str, epoch: int, _tag: str) -> Offer:
@@ -106,7 +144,9 @@ class Worker(Client):
         await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         chance = self.dice.random()
         if chance < 0.1:
-            return  # Report no result for the task, so that its lease expires.
+            if lease.timeout_ms is not None and self.knows(4):
+                self._going[lease] = self.world.now + OVERRUN_SECONDS
+            return  # Report no result in time, so that the task's lease expires.
         if chance < 0.2:
             await self.write(lambda _tag: Release(lease.task_id, lease.token))
         elif chance < 0.35:
@@ -122,9 +162,10 @@ class Worker(Client):
                 )
             )
         else:
-            await self.write_until_known(
-                lambda tag: Complete(lease.task_id, lease.token, tag.encode())
-            )
+            await self._complete(lease)
+
+    async def _complete(self, lease: Lease) -> None:
+        await self.write_until_known(lambda tag: Complete(lease.task_id, lease.token, tag.encode()))
 
 
 def _is_over(attempt: Attempt) -> bool:

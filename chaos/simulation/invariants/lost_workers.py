@@ -1,8 +1,8 @@
 """Checks how the cluster treats workers that stop sending heartbeats, and their tasks.
 
-The checker uses the events of the log to track each worker's tasks and last heartbeat. For each
-task, it counts the workers that were lost while they ran only this task. From the state machine it
-reads only the clock, the lease settings and the version.
+The checker uses the events of the log to track each worker's tasks and last heartbeat. From the
+state machine it reads only the clock, the lease settings and the version. It has the rules of
+version 3 for suspects (tasks that may have killed a worker); `suspects.py` has the later ones.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.chaos.simulation.invariants.suspects import HALVING_FROM, Suspicions
 from quorate.cluster.state_machine.commands import (
     Command,
     Complete,
@@ -49,11 +50,13 @@ class Losses:
         self._suspects: dict[str, int] = {}
         self._heard: dict[str, int] = {}  # Worker -> cluster time of its last heartbeat.
         self._slots: dict[str, int] = {}  # By worker.
+        self._suspicions = Suspicions(machine)
         self._timers_run_ms = 0  # Timers have run up to this cluster time.
 
     def before(self) -> None:
         """Record the cluster time before the next entry is applied."""
         self._timers_run_ms = self._machine.cluster_time_ms
+        self._suspicions.before()
 
     def hear(self, answered: Sequence[tuple[Command[Any], Any]]) -> None:
         """Count each worker command in this log entry as a heartbeat of that worker."""
@@ -61,6 +64,7 @@ class Losses:
             worker = None
             if isinstance(command, Register):
                 self._slots[command.worker_id] = command.slots
+                self._suspicions.registered(command)
             if isinstance(command, Register | Heartbeat | Offer):
                 worker = command.worker_id
             elif isinstance(command, Complete | Fail | Report):
@@ -72,6 +76,9 @@ class Losses:
         """Check one event."""
         is_in_force = self._machine.version >= IN_FORCE_FROM
         worker, task = event.worker_id or "", event.task_id or ""
+        if self._machine.version >= HALVING_FROM:
+            self._suspects.clear()
+            yield from self._suspicions.happened(event, list(self._held[worker]))
         if event.kind == "leased":
             if is_in_force:
                 yield from self._leased(worker, task)
@@ -84,9 +91,14 @@ class Losses:
         elif event.kind == "removed":
             self._suspects.pop(task, None)  # A client may submit a new task with this id.
         elif event.kind in _ENDS:
-            if is_in_force:
+            if self._machine.version == IN_FORCE_FROM:
                 yield from self._ended(event, task)
             self._held[self._holder.pop(task, "")].pop(task, None)
+
+    def after(self) -> Iterator[Finding]:
+        """Check the state after an entry."""
+        if self._machine.version >= HALVING_FROM:
+            yield from self._suspicions.after()
 
     def _leased(self, worker: str, task: str) -> Iterator[Finding]:
         held = self._held[worker]

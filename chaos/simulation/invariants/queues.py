@@ -171,6 +171,7 @@ class Promises:
             yield from self._happened(event, entry)
             yield from self._losses.happened(event)
             self._move(index, event)
+        yield from self._losses.after()
         yield from self._finished(index)
         for command, reply in answered:
             if isinstance(reply, PauseChanged):

@@ -68,7 +68,7 @@ def _partitions(state: State) -> Iterator[str]:
         if sorted(ready, key=by_order) != list(partition.heads):
             yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
         yield from _sub_queues(partition)
-        for (type_, _, _), suspects in partition.suspects.items():
+        for (type_, *_), suspects in partition.suspects.items():
             yield from _tasks(partition, suspects, type_, is_apart=True)
     if sum(len(partitions) for partitions in state.ready.by_queue.values()) != len(
         state.ready.partitions

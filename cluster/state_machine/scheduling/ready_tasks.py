@@ -1,7 +1,7 @@
 """All pending tasks, in sub-queues from which the scheduler leases them.
 
 This module does not assign tasks: `scheduler.py` does. Suspects (tasks whose worker was lost) wait
-in separate sub-queues, which `suspects.py` serves. A task with an ordering key is added only when
+in separate sub-queues, which `isolation.py` serves. A task with an ordering key is added only when
 it has acquired the lock on that key (see `flow_control/keys.py`).
 """
 
@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.scheduling.sub_queues import (
     PartitionKey,
     QueuePartition,
     SubQueue,
+    SuspectsKey,
 )
 
 QueueKey = tuple[str, str]  # Namespace and queue.
@@ -26,6 +27,11 @@ QueueKey = tuple[str, str]  # Namespace and queue.
 def partition_key(task: Task) -> PartitionKey:
     """The key of the queue partition of *task*."""
     return task.kind.partition_key
+
+
+def _suspects_key(task: Task) -> SuspectsKey:
+    assert task.run is not None, "a suspect must have a Run record"
+    return task.kind.type, task.kind.tenant, task.kind.limits, task.run.suspects_max
 
 
 class Ready:
@@ -164,10 +170,10 @@ class Ready:
     def add_suspect(self, partition: QueuePartition, task: Task) -> None:
         """Add a suspect (a task whose worker was lost) to the matching sub-queue of suspects.
 
-        There is one such sub-queue for each combination of type, tenant and limits.
+        There is one such sub-queue for each combination of type, tenant, limits and `suspects_max`.
         """
         kind = task.kind
-        key = (kind.type, kind.tenant, kind.limits)
+        key = _suspects_key(task)
         sub_queue = partition.suspects.get(key)
         if sub_queue is None:
             sub_queue = partition.suspects[key] = SubQueue(partition, kind.type, kind.home)
@@ -177,7 +183,7 @@ class Ready:
     def _remove_suspect(self, task: Task) -> None:
         kind = task.kind
         partition = self.partitions[kind.partition_key]
-        key = (kind.type, kind.tenant, kind.limits)
+        key = _suspects_key(task)
         sub_queue = partition.suspects[key]
         sub_queue.tasks.remove(task)
         if sub_queue.tasks.first is None:

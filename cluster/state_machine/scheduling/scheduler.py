@@ -16,10 +16,11 @@ from typing import Final
 
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
+from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.scheduling.sub_queues import Head, SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, by_seat
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.tasks import leases, suspects, transitions
 
 # The maximum number of leases per scheduler pass. It is reached only if one command frees slots on
 # many workers.
@@ -124,7 +125,11 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: list[Head]
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
     if task.expires_at_ms is None or not transitions.is_expired(state, task):
         if not (task.kind.has_gates and _yields(state, task, sub_queue, hidden)):
-            leases.grant(state, task, worker)
+            suspect = _suspect_before(state, task, worker)
+            if suspect is None:
+                leases.grant(state, task, worker)
+            else:
+                isolation.grant(state, suspect, worker)
         return True
     if not state.units_left:
         return False
@@ -144,6 +149,13 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: list[Head]) -
     head.refresh()
     hidden.append(head)
     return True
+
+
+def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
+    """The suspect (a task that may have crashed a worker) that goes before *task*, if any."""
+    if not state.ready.suspects or state.machine_version < suspects.HALVING_FROM:
+        return None
+    return isolation.ahead_of(state, task, worker)
 
 
 def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | None:
@@ -205,7 +217,8 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
         return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
-    if not _may_wait_in_worker(state, task):
+    # Suspects are not prefetched, so they would never find a free slot behind prefetched tasks.
+    if not _may_wait_in_worker(state, task) or _suspect_before(state, task, worker) is not None:
         return False
     leases.grant(state, task, worker)
     return True

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 
 PartitionKey = tuple[str, str, tuple[str, ...]]  # Namespace, queue and required tags.
+SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
 by_order = attrgetter("order")
 
@@ -188,9 +189,8 @@ class QueuePartition(Waiter):
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
-        # The sub-queues of suspects (tasks whose worker was lost), by type, tenant and limits.
-        # These sub-queues are not in `heads`.
-        self.suspects: dict[tuple[str, str | None, Limits], SubQueue] = {}
+        # The sub-queues of suspects (tasks that may have crashed a worker), not in `heads`.
+        self.suspects: dict[SuspectsKey, SubQueue] = {}
         self.count = 0  # The number of sub-queues, not counting sub-queues of suspects.
         self.heads: Ordered[SubQueue] = Ordered(by_order)
         # The worker groups that serve this queue and have the required tags. Some may serve only

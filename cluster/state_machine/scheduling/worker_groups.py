@@ -97,6 +97,7 @@ class WorkerGroups:
         "of_worker",
         "reporting",
         "reserved",
+        "suspects_of",
         "yielded",
     )
 
@@ -105,9 +106,11 @@ class WorkerGroups:
         self.by_queue: dict[QueueKey, list[WorkerGroup]] = {}
         self.nodes: dict[str, Node] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
-        # The workers that are reserved to run a suspect (a task whose worker was lost), by worker
-        # number.
+        # The workers that are reserved to run a task alone, by worker number.
         self.reserved: dict[int, Worker] = {}
+        # For each worker that was given suspects (tasks that may have crashed a worker): their
+        # lease tokens, each with the task's `Run.suspects_max`.
+        self.suspects_of: dict[int, dict[int, int]] = {}
         # The sub-queues that gained tasks and the worker groups that gained free slots since the
         # last scheduler pass.
         self.fresh: dict[SubQueue | WorkerGroup, None] = {}
@@ -207,6 +210,16 @@ class WorkerGroups:
             worker.is_reserved = False
             self.seat_again(worker)
 
+    def add_suspect(self, worker: Worker, token: int, suspects_max: int) -> None:
+        """Record that a worker holds a suspect under the lease *token*."""
+        self.suspects_of.setdefault(worker.number, {})[token] = suspects_max
+
+    def remove_suspect(self, worker: Worker, token: int) -> None:
+        """Record that a lease has ended, which need not be that of a suspect."""
+        limits = self.suspects_of.get(worker.number)
+        if limits is not None and limits.pop(token, None) is not None and not limits:
+            del self.suspects_of[worker.number]
+
     def seat_again(self, worker: Worker) -> None:
         """Make a worker available again, as if it had just offered its slots."""
         free_slots = worker.free_slots
@@ -242,7 +255,7 @@ class WorkerGroups:
             self.fresh[sub_queue] = None
 
     def wait_apart(self, task: Task, ready: Ready) -> None:
-        """Queue a suspect (a task whose worker was lost) separately, for `suspects.py` to lease."""
+        """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
         kind = task.kind
         ready.add_suspect(ready.partitions.get(kind.partition_key) or self._open(kind, ready), task)
 

@@ -42,7 +42,7 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import SLOTS_MAX, Run, Worker, WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects
 
@@ -85,6 +85,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         epoch=-1,  # Lower than the epoch of any offer.
         number=state.newest_number,
         code_version=command.code_version,
+        has_child_processes=command.has_child_processes,
     )
     space = state.open_space(worker.namespace)
     space.workers[worker.id] = worker
@@ -244,8 +245,11 @@ def doubt(state: State, worker: Worker, run: Run) -> None:
 def lose(state: State, worker: Worker) -> None:
     """End the session of an unresponsive worker. `timers.py` then revokes its leases one by one."""
     _retire(state, worker, WorkerStatus.LOST)
-    if state.machine_version >= suspects.SUSPECTS_FROM:
+    state.groups.suspects_of.pop(worker.number, None)
+    if state.machine_version >= suspects.HALVING_FROM:
         suspects.charge(state, worker)
+    elif state.machine_version >= suspects.SUSPECTS_FROM:
+        former_isolation.charge(state, worker)
     state.happened_to_worker("worker_lost", worker)
 
 

@@ -199,10 +199,18 @@ class Loader:
             worker.id = self._one(worker.id)
             space.workers[worker.id] = self._workers[worker.number] = worker
             space.roster.add(worker)
+            if worker.status is not WorkerStatus.LOST:
+                self._suspects_of(worker)
             if worker.status is WorkerStatus.ACTIVE:
                 space.tally.workers_active += 1
                 state.groups.enlist(worker, state.ready)
                 state.groups.seat(worker, worker.free_slots)
+
+    def _suspects_of(self, worker: Worker) -> None:
+        for token, task_id in worker.leases.items():
+            run = self._space.tasks[task_id].run
+            if run is not None and run.is_suspect:
+                self._machine.state.groups.add_suspect(worker, token, run.suspects_max)
 
     def _ring(self, index: int, offset: int, count: int) -> None:
         self._machine.state.ring.dropped = Position(index, offset)

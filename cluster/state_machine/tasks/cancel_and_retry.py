@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.queue_commands import Removed, RemoveDead
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import exceptions, leases, outcomes, transitions
+from quorate.cluster.state_machine.tasks import exceptions, leases, outcomes, suspects, transitions
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 
@@ -71,7 +71,7 @@ def begin_anew(state: State, task: Task) -> None:
     state.bytes_ended -= sizes.task_bytes(task)
     run = transitions.run_of(state, task)
     run.attempts = 0
-    run.killed = 0
+    suspects.forget_losses(run)
     outcomes.forget_unstarted(state, run)
     exceptions.forget(state, run)
     run.cancel_requested = False

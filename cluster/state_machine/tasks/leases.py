@@ -60,6 +60,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
     if task.kind.policy.timeout_ms is not None:
         set_timeout(state, task, task.kind.policy.timeout_ms)
     worker.leases[token] = task.id
+    if run.is_suspect:
+        state.groups.add_suspect(worker, token, run.suspects_max)
     state.bytes_used += sizes.LEASE_BYTES
     worker.newest_token = token
     if worker.free_slots:
@@ -88,6 +90,8 @@ def take_back(state: State, task: Task) -> Worker:
     assert run.lease_token is not None, "a running task must have a token"
     worker = task.kind.space.workers[run.worker_id]
     del worker.leases[run.lease_token]
+    if state.groups.suspects_of:
+        state.groups.remove_suspect(worker, run.lease_token)
     if task.kind.has_gates:
         usage.give(state, task.kind)
     state.bytes_used -= sizes.LEASE_BYTES

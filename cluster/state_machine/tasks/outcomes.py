@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
 )
 from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.scheduling import workers
+from quorate.cluster.state_machine.scheduling import former_isolation, workers
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     durations,
@@ -58,7 +58,7 @@ def fail_attempt(
     and the run is not counted.
     """
     run = transitions.run_of(state, task)
-    run.killed = 0
+    suspects.forget_losses(run)
     if run.cancel_requested:
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
@@ -93,7 +93,7 @@ def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | Non
     if run.cancel_requested:
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
-    run.killed = 0
+    suspects.forget_losses(run)
     worker = None if worker_id is None else task.kind.space.workers[worker_id]
     run.unstarted_by += (0 if worker is None else worker.number,)
     state.bytes_used += sizes.UNSTARTED_BYTES
@@ -129,12 +129,15 @@ def lose_delivery(state: State, task: Task) -> None:
     """End a lost worker's lease. Requeue the task at its old position, or make it a dead letter.
 
     Losing a worker does not count as an attempt. But the task itself may be what crashes its
-    workers, so it becomes a dead letter after `DELIVERIES_KILLED_MAX` losses in a row. The token
+    workers, so it becomes a dead letter after repeated losses (see `suspects.py`). The token
     stays valid until the task is leased again.
     """
     run = transitions.run_of(state, task)
-    if state.machine_version >= suspects.SUSPECTS_FROM:
+    if state.machine_version >= suspects.HALVING_FROM:
         suspects.lose_delivery(state, task, run)
+        return
+    if state.machine_version >= suspects.SUSPECTS_FROM:
+        former_isolation.lose_delivery(state, task, run)
         return
     run.killed += 1
     if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:

@@ -1,246 +1,178 @@
-"""Suspects: tasks whose worker was lost, and which may therefore have crashed that worker.
+"""Suspects: tasks that may have crashed their workers. This module decides which task is blamed.
 
-A suspect runs *alone*, on a worker that has no other task. It stays a suspect until a worker
-reports its result or failure, or returns it.
+It leases no tasks: `scheduling/isolation.py` does.
 
-If a lost worker was running several tasks, it is not known which of them caused the crash. They all
-become suspects, but a crash is counted against a task only if the worker had no other task.
+Workers are lost for many reasons, so after one loss their tasks simply run again. A task becomes a
+suspect when it loses its second worker in a row, or its fifth if the worker runs its handlers in
+child processes. It stays one until a worker reports its result or failure, or returns it.
 
-If all workers are busy, one is *reserved*. It gets no new tasks until its current ones have ended,
-and then runs the suspect.
+Each further loss halves the number of suspects that may share a worker with the task
+(`Run.suspects_max`). A task that was the only suspect on a lost worker is *on trial*: its next runs
+begin alone. It becomes a dead letter when it has lost `DELIVERIES_KILLED_MAX` workers that had no
+other task.
 
-At most half of the suitable workers run suspects at the same time, although one worker is always
-allowed to. The other workers continue with ordinary tasks. After running a suspect, a worker gets
-ordinary tasks before it gets the next suspect.
+A trial keeps other tasks away only for a minute, so a task that crashes later than that is never
+alone when it does. Such losses are counted separately, and the other tasks of the lost worker
+become *witnesses*: suspects without a limit, which are only kept away from trials. If a witness
+loses another worker, it may have caused the first loss too, and the count starts again. Otherwise
+the task on trial becomes a dead letter after `DELIVERIES_KILLED_MAX` such losses.
 """
 
 from __future__ import annotations
 
-from heapq import heapify, heappop, heappush
+from typing import Final
 
-from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     PENDING,
+    SLOTS_MAX,
     Run,
     Task,
     TaskStatus,
     Worker,
+    by_turn,
 )
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 
 SUSPECTS_FROM = 3  # The first state machine version in which a lost worker's tasks become suspects.
-# At most this many workers may run suspects at once, because each of these workers must be checked
-# again for every log entry.
-PLACES_MAX = 100
+HALVING_FROM: Final = 4  # The first state machine version with the rules of this module.
+LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many workers in a row.
+# The same for a worker whose handlers run in child processes. They seldom crash the worker itself,
+# but they can, for example by using up the memory of its container.
+LOSSES_SUSPECTED_IN_PROCESSES = 5
+
+
+def is_on_trial(run: Run) -> bool:
+    """Whether the task's runs must begin alone."""
+    return run.is_suspect and not run.suspects_max
 
 
 def charge(state: State, worker: Worker) -> None:
-    """Blame a task for the loss of its worker, if the worker had no other task."""
-    if len(worker.leases) != 1:
-        return
-    (task_id,) = worker.leases.values()
-    run = transitions.run_of(state, state.spaces[worker.namespace].tasks[task_id])
-    # If the task was not a suspect yet, restart the count. Its old value may come from before state
-    # machine version 3, when `killed` also counted workers that had other tasks.
-    run.killed = run.killed + 1 if run.is_suspect else 1
-    run.is_suspect = True
+    """Count the loss of a worker against its tasks."""
+    table = state.spaces[worker.namespace].tasks
+    tasks = [table[task_id] for task_id in worker.leases.values()]
+    runs = [transitions.run_of(state, task) for task in tasks]
+    running = runs[: worker.slots]  # The others were prefetched.
+    for run in running:
+        _count(state, worker, run)
+    if worker.has_child_processes:
+        running = [run for run in running if run.losses >= LOSSES_SUSPECTED_IN_PROCESSES]
+    tried = [run for run in running if is_on_trial(run)]
+    _narrow([run for run in running if run.is_suspect or run.losses >= LOSSES_SUSPECTED])
+    if len(runs) == 1:
+        for run in running:
+            run.killed += 1
+    elif tried:
+        _call_witnesses(tasks[runs.index(tried[0])], runs)
 
 
 def lose_delivery(state: State, task: Task, run: Run) -> None:
-    """End a lost worker's lease. The task is retried in isolation or becomes a dead letter.
+    """End a lost worker's lease. The task returns to its queue or becomes a dead letter.
 
     The token stays valid until the task is leased again.
     """
-    if not run.is_suspect:
-        run.is_suspect = True
-        run.killed = 0
-    if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
-        token = run.lease_token
-        # A task that was blamed for a crash is queued behind the other suspects, which are less
-        # likely to crash a worker.
-        turn = transitions.next_turn(state, task.kind.priority) if run.killed else None
-        leases.give_back(state, task, why="worker lost", turn=turn)
-        if task.status is PENDING:
-            run.late_token = token
-            transitions.set_error(state, run, _why_it_waits(run.killed))
+    verdict = _verdict(run)
+    if verdict is not None and not run.cancel_requested:
+        worker = leases.take_back(state, task)
+        transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)
+        run.is_suspect = True  # If a user retries the dead letter, it is on trial from the start.
+        run.suspects_max = 0
         return
-    worker = leases.take_back(state, task)
-    error = f"the worker was lost {run.killed} times while it ran only this task"
-    transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=error)
-    run.is_suspect = True  # If a user retries the dead letter, it runs alone from the start.
+    # A task on trial is queued behind the other trials, so that they take turns.
+    turn = transitions.next_turn(state, task.kind.priority) if is_on_trial(run) else None
+    token = run.lease_token
+    leases.give_back(state, task, why="worker lost", turn=turn)
+    if task.status is PENDING:
+        run.late_token = token
+        transitions.set_error(state, run, _why_it_runs_again(run))
+
+
+def forget_losses(run: Run) -> None:
+    """End the series of lost workers of a task."""
+    run.killed = run.losses = run.killed_in_company = 0
+    run.witness_of = None
 
 
 def acquit(state: State, task: Task, run: Run) -> None:
     """Stop treating a running task as a crash suspect, because its worker has returned it."""
-    run.killed = 0
+    if run.is_suspect or run.losses:
+        transitions.set_error(state, run, None)
+    forget_losses(run)
     if run.is_suspect:
         run.is_suspect = False
-        transitions.set_error(state, run, None)
         assert run.worker_id is not None, "a running task must have a worker"
         state.groups.release(task.kind.space.workers[run.worker_id])
 
 
-def isolate(state: State) -> None:
-    """Lease suspects to free workers, and reserve workers for the suspects that still wait."""
-    sub_queues = [
-        sub_queue for sub_queue in state.ready.suspects if not sub_queue.partition.is_paused
-    ]
-    turns = [(_first_turn(sub_queue), at) for at, sub_queue in enumerate(sub_queues)]
-    heapify(turns)
-    # The worker groups that had no free worker. This pass does not try them again.
-    stuck: list[list[WorkerGroup]] = []
-    # For each suspect that is blocked by a concurrency or rate limit, the worker groups that could
-    # run it.
-    limited: list[list[WorkerGroup]] = []
-    while turns:
-        _, at = heappop(turns)
-        groups = groups_of(sub_queues[at])
-        if groups in stuck:
+def adopt(state: State) -> None:
+    """Apply these rules to the suspects and the reserved workers of version 3.
+
+    A waiting suspect is on trial only if it has lost two workers on its own. The others count as
+    having lost one worker.
+    """
+    for worker in state.groups.reserved.values():
+        worker.reserved_at_ms = state.now.cluster_ms
+    waiting = [task for sub_queue in state.ready.suspects for task in sub_queue.tasks]
+    waiting.sort(key=by_turn)
+    for task in waiting:
+        run = transitions.run_of(state, task)
+        run.losses = max(1, run.killed)
+        if run.losses < LOSSES_SUSPECTED:
+            state.ready.remove(task)
+            run.is_suspect = False
+            state.groups.wait(task.kind, [task], state.ready)
+            transitions.set_error(state, run, _why_it_runs_again(run))
+
+
+def _count(state: State, worker: Worker, run: Run) -> None:
+    """Add a loss to a task that was running. If it was a witness, the loss clears the accused."""
+    if not run.losses and not run.is_suspect:
+        run.killed = 0  # Before version 3, `killed` also counted workers that had other tasks.
+    run.losses += 1
+    accused = None if run.witness_of is None else state.task(worker.namespace, run.witness_of)
+    if accused is not None:
+        transitions.run_of(state, accused).killed_in_company = 0
+    run.witness_of = None
+
+
+def _narrow(suspects: list[Run]) -> None:
+    """Halve the number of suspects that may run together with each of these."""
+    for run in suspects:
+        together = min(len(suspects), run.suspects_max) if run.is_suspect else len(suspects)
+        run.suspects_max = (together + 1) // 2 if together > 1 else 0
+        run.is_suspect = True
+
+
+def _call_witnesses(accused: Task, runs: list[Run]) -> None:
+    """Count a loss against the task on trial, unless one of the worker's other tasks refutes it."""
+    for run in runs:
+        if run is accused.run:
+            run.killed_in_company += 1
             continue
-        if not is_admitted(state, sub_queues[at]):
-            limited.append(groups)
-        elif not _serve(state, sub_queues[at], groups):
-            stuck.append(groups)
-        elif sub_queues[at].tasks.first is not None:
-            heappush(turns, (_first_turn(sub_queues[at]), at))
-    _release_others(state, [groups for groups in stuck + limited if _is_place_left(state, groups)])
+        run.witness_of = accused.id
+        if not run.is_suspect:
+            run.is_suspect = True
+            run.suspects_max = SLOTS_MAX
 
 
-def is_admitted(state: State, sub_queue: SubQueue) -> bool:
-    """Whether the concurrency and rate limits allow the sub-queue's first task to start.
-
-    While a limit blocks the suspect, a worker that was reserved for it stays reserved. The suspect
-    can then start as soon as the limits allow.
-    """
-    first = sub_queue.tasks.first
-    return first is not None and usage.is_free(state, first.kind)
-
-
-def groups_of(sub_queue: SubQueue) -> list[WorkerGroup]:
-    """The worker groups that can run the sub-queue's suspects."""
-    return [
-        group
-        for group in sub_queue.partition.groups
-        if group.serves(sub_queue.type) and not group.node.is_suspended
-    ]
+def _verdict(run: Run) -> str | None:
+    """The error with which the task becomes a dead letter; None if it is tried again."""
+    if run.killed >= DELIVERIES_KILLED_MAX:
+        return f"the worker was lost {run.killed} times while it ran only this task"
+    if run.killed_in_company >= DELIVERIES_KILLED_MAX:
+        return (
+            f"the worker was lost {run.killed_in_company} times while it ran this task "
+            "and no other that is suspected of crashing workers"
+        )
+    return None
 
 
-def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
-    """Choose an idle worker to run the next suspect task.
-
-    Returns None if no worker is free, or if the maximum number of workers are already running
-    suspects.
-
-    Reserved workers go first, then those that have gone longest without a new task.
-    """
-    if not _is_place_left(state, groups):
-        return None
-    free = [
-        worker for worker in _reserved(state, groups) if worker.free_slots and not worker.leases
-    ]
-    free = [worker for worker in free if not worker.is_silent]
-    if not free:
-        firsts = [group.available.first for group in groups]
-        free = [worker for worker in firsts if worker is not None and not worker.leases]
-    return min(free, key=_served_last, default=None)
-
-
-def _serve(state: State, sub_queue: SubQueue, groups: list[WorkerGroup]) -> bool:
-    """Lease the sub-queue's first suspect; False if it must wait for a free worker."""
-    worker = free_worker(state, groups)
-    if worker is None:
-        _reserve_one(state, groups)
-        return False
-    task = sub_queue.tasks.first
-    assert task is not None, "a sub-queue must have a task"
-    state.groups.reserve(worker)
-    leases.grant(state, task, worker)
-    return True
-
-
-def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
-    """Reserve the worker with the fewest leases.
-
-    Does nothing if the maximum number of workers are already running suspects, or while another
-    reserved worker is still finishing its tasks.
-    """
-    if not _is_place_left(state, groups):
-        return
-    reserved = [worker for worker in _reserved(state, groups) if not _is_blocked(worker)]
-    if any(worker.leases and not _runs_one(state, worker) for worker in reserved):
-        return
-    busy = [
-        worker
-        for group in groups
-        for worker in group.members.values()
-        if worker.leases and not (worker.is_reserved or worker.is_silent or _is_blocked(worker))
-    ]
-    if busy:
-        state.groups.reserve(min(busy, key=_held))
-
-
-def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
-    """Release the reserved workers that no suspect task needs any more.
-
-    *awaiting* lists the worker groups that could run the suspects that are still waiting.
-    """
-    reserved = state.groups.reserved
-    for number in sorted(reserved):
-        group = state.groups.of_worker[number]
-        if not any(group in groups for groups in awaiting) and not _runs_one(
-            state, reserved[number]
-        ):
-            state.groups.release(reserved[number])
-
-
-def _is_place_left(state: State, groups: list[WorkerGroup]) -> bool:
-    """Whether one more worker of these groups may run a suspect."""
-    running = sum(_runs_one(state, worker) for worker in _reserved(state, groups))
-    members = sum(len(group.members) for group in groups)
-    return running < min(max(1, members // 2), PLACES_MAX)
-
-
-def _reserved(state: State, groups: list[WorkerGroup]) -> list[Worker]:
-    of_worker = state.groups.of_worker
-    return [
-        worker for number, worker in state.groups.reserved.items() if of_worker[number] in groups
-    ]
-
-
-def _is_blocked(worker: Worker) -> bool:
-    """Whether all slots of a worker are blocked. Such a worker may stay busy for a long time."""
-    return worker.blocked_slots == worker.slots
-
-
-def _runs_one(state: State, worker: Worker) -> bool:
-    """Whether a reserved worker is running its suspect."""
-    task_id = next(iter(worker.leases.values()), None)
-    if task_id is None:
-        return False
-    run = state.spaces[worker.namespace].tasks[task_id].run
-    return run is not None and run.is_suspect
-
-
-def _why_it_waits(killed: int) -> str:
-    if not killed:
-        return "the worker was lost while it ran this task and others: the task runs alone next"
-    times = "once" if killed == 1 else f"{killed} times"
-    return f"the worker was lost {times} while it ran only this task: the task runs alone again"
-
-
-def _first_turn(sub_queue: SubQueue) -> int:
-    first = sub_queue.tasks.first
-    assert first is not None, "a sub-queue must have a task"
-    return first.turn
-
-
-def _served_last(worker: Worker) -> tuple[int, int]:
-    return worker.newest_token, worker.number
-
-
-def _held(worker: Worker) -> tuple[int, int, int]:
-    return len(worker.leases), worker.newest_token, worker.number
+def _why_it_runs_again(run: Run) -> str:
+    times = "once" if run.losses <= 1 else f"{run.losses} times in a row"
+    lost = f"the worker was lost {times} while it ran this task"
+    if is_on_trial(run):
+        return f"{lost}: the task runs alone next"
+    if run.is_suspect and run.suspects_max < SLOTS_MAX:
+        return f"{lost}: the task runs next with fewer of the tasks that may have crashed it"
+    return f"{lost}: the task runs again"

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.memory import quota, sizes
 from quorate.cluster.state_machine.model import LOST, SCHEDULED, Task, Worker, due_key, due_ms
 from quorate.cluster.state_machine.schedules import due_moments
-from quorate.cluster.state_machine.scheduling import scheduler, workers
+from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler, workers
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
 from quorate.cluster.state_machine.tasks import (
     bulk_operations,
@@ -41,9 +41,12 @@ def run_timers(state: State) -> int:
     _apply(state, _RULES_AFTER, state.units_left)
     if state.operations.open:
         _apply(state, (bulk_operations.advance,), state.units_left)
+    is_halving = state.machine_version >= suspects.HALVING_FROM
+    if state.groups.reserved and is_halving:
+        isolation.end_reservations(state)
     scheduler.match(state)
     if state.units_left and (state.ready.suspects or state.groups.reserved):
-        suspects.isolate(state)
+        (isolation.isolate if is_halving else former_isolation.isolate)(state)
         scheduler.match(state)  # Workers whose reservation has ended can get tasks again.
     if state.flow.postponed:
         usage.reopen_postponed(state)
@@ -74,6 +77,8 @@ def next_cluster_ms(state: State) -> int | None:
         next_ms = _earlier(next_ms, now_ms if is_lost else deadline_ms(state, worker))
     if state.lost:
         next_ms = _earlier(next_ms, next(iter(state.lost.values())).deadline_ms)
+    if state.groups.reserved and state.machine_version >= suspects.HALVING_FROM:
+        next_ms = _earlier(next_ms, isolation.next_ms(state))
     gate = state.flow.timers.first
     if gate is not None and gate.timer is not None:
         next_ms = _earlier(next_ms, gate.timer[0])

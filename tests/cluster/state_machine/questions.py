@@ -94,6 +94,7 @@ REGISTRATIONS = st.builds(
     tags=st.sampled_from([(), ("gpu",)]),
     slots=st.sampled_from([1, 2, 3, 3, 0]),
     node=NODES,
+    has_child_processes=st.sampled_from([False, False, False, True]),
 )
 TYPE_OPTIONS = st.builds(
     TypeOptions,

@@ -133,6 +133,7 @@ class Reference(Rules):
                 slots=command.slots,
                 node=command.node,
                 number=self.next(),
+                has_child_processes=command.has_child_processes,
             )
             self.hear(worker)
             self.tell("worker_joined", worker.id)
@@ -249,10 +250,12 @@ class Reference(Rules):
             return Refusal.TASK_UNKNOWN
         if not self.is_current(task, command.lease_token):
             return Refusal.LEASE_LOST
-        task.killed = 0
+        if task.is_suspect or task.losses:
+            task.error = None
+        task.forget_losses()
         if task.is_suspect:
             self.workers[task.worker_id].is_reserved = False
-            task.is_suspect, task.error = False, None
+            task.is_suspect = False
         self.give_back(task)
         return Accepted(task.new.id, task.status, is_duplicate=False)
 
@@ -383,5 +386,7 @@ class Reference(Rules):
 
     def raise_version(self, command):
         is_news = command.version > self.version
+        if self.version < 4 <= command.version:
+            self.adopt_suspects()
         self.version = max(self.version, command.version)
         return Noted(is_news)

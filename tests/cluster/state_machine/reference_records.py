@@ -33,6 +33,10 @@ class KnownTask:
     deliveries: int = 0
     killed: int = 0
     is_suspect: bool = False
+    losses: int = 0
+    suspects_max: int = 0
+    killed_in_company: int = 0
+    witness_of: str | None = None
     # None: the worker was lost.
     unstarted_by: list[KnownWorker | None] = field(default_factory=list)
     worker_id: str | None = None
@@ -48,6 +52,14 @@ class KnownTask:
     result: tuple[bytes | None, str | None] = (None, None)
     error: str | None = None
     story: list[str] = field(default_factory=list)  # The kinds of its events.
+
+    def forget_losses(self) -> None:
+        self.killed = self.losses = self.killed_in_company = 0
+        self.witness_of = None
+
+    @property
+    def is_on_trial(self) -> bool:
+        return self.is_suspect and not self.suspects_max
 
     @property
     def turn(self) -> tuple[int, int]:
@@ -79,6 +91,8 @@ class KnownWorker:
     failed: int = 0
     is_silent: bool = False
     is_reserved: bool = False
+    reserved_ms: int = 0
+    has_child_processes: bool = False
     blocked: int = 0
     ahead: dict[str, int] = field(default_factory=dict)
 

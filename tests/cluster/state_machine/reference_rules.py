@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.tasks.error_patterns import pattern_of
-from tests.cluster.state_machine.reference_records import ENDED, WAITING, Known, load_of
+from tests.cluster.state_machine.reference_records import ENDED, WAITING, load_of
+from tests.cluster.state_machine.reference_suspects import Suspects, held_of
 
 HOUR_MS = 3_600_000
 
 
-class Rules(Known):
+class Rules(Suspects):
     """The state changes that the model makes on its own, such as timeouts and scheduling."""
 
     def do_what_is_due(self):
@@ -26,8 +27,10 @@ class Rules(Known):
             if operation.finished_ms + HOUR_MS > self.cluster_ms
         }
         self.keys = {key: kept for key, kept in self.keys.items() if kept[2] > self.wall_ms}
+        if self.version >= 4:
+            self.end_reservations()
         self.match()
-        self.isolate()
+        (self.place_suspects if self.version >= 4 else self.isolate)()
         self.match()
 
     def end_what_runs_too_long(self):
@@ -64,6 +67,8 @@ class Rules(Known):
                 worker.is_reserved = False
                 self.tell("worker_lost", worker.id)
                 is_alone = len(worker.held) == 1
+                if self.version >= 4:
+                    self.blame(worker)
                 for task in reversed(list(worker.held.values())[worker.slots :]):
                     self.give_back(task)
                     task.late = task.token if task.status == "pending" else None
@@ -73,13 +78,16 @@ class Rules(Known):
                 worker.deadline_ms = self.cluster_ms + HOUR_MS
 
     def charge(self, worker, is_alone):
-        """Since version 3, a task is blamed for a lost worker only if it ran there alone."""
-        if self.version >= 3:
+        """In version 3, a task is blamed for a lost worker only if it ran there alone."""
+        if self.version == 3:
             for task in worker.held.values():
                 task.killed = task.killed * task.is_suspect + is_alone
                 task.is_suspect = True
 
     def lose_delivery(self, task):
+        if self.version >= 4:
+            self.rerun_or_fail(task)
+            return
         if self.version >= 3:
             self.lose_suspect(task)
             return
@@ -235,7 +243,7 @@ class Rules(Known):
             if self.is_expired(task):
                 self.finish(task, "expired")
             else:
-                self.lease(task, worker)
+                self.lease(self.suspect_before(task, worker) or task, worker)
 
     def next_pair(self):
         pending = [task for task in self.tasks.values() if task.status == "pending"]
@@ -262,6 +270,8 @@ class Rules(Known):
         task = min(pending, key=lambda task: task.turn)
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
         if expires or task.late or task.unstarted_by or task.kind.policy.timeout_ms is not None:
+            return False
+        if self.suspect_before(task, worker):
             return False
         if len(worker.held) >= slots + worker.ahead.get(task.kind.type, 0):
             return False
@@ -298,7 +308,8 @@ class Rules(Known):
         self.tell_of(task, "ready")
 
     def begin_anew(self, task):
-        task.attempts = task.killed = 0
+        task.attempts = 0
+        task.forget_losses()
         task.unstarted_by = []
         task.is_to_cancel = False
         task.progress = (None, None)
@@ -334,7 +345,7 @@ class Rules(Known):
                 self.hear(worker)
 
     def fail_attempt(self, task, error, worker, *, may_retry):
-        task.killed = 0
+        task.forget_losses()
         task.error = error
         if task.is_to_cancel:
             self.finish(task, "cancelled")
@@ -351,7 +362,7 @@ class Rules(Known):
 
     def fail_unstarted(self, task, error, worker):
         """Retry a task that could not start, for up to ten minutes, without using its attempts."""
-        task.killed = 0
+        task.forget_losses()
         task.error = error
         if task.is_to_cancel:
             self.finish(task, "cancelled")
@@ -392,10 +403,6 @@ def is_getting_free(worker):
     """Whether a busy worker is being drained so that it can run a suspect task alone."""
     is_busy = worker.held and not runs_one(worker) and worker.blocked < worker.slots
     return worker.is_reserved and is_busy
-
-
-def held_of(worker):
-    return len(worker.held), worker.newest_token, worker.number
 
 
 def matches(task, wanted, offset_ms):

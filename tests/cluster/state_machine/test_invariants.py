@@ -92,7 +92,7 @@ def run_a_suspect_beside_another(state):
 
 def keep_a_suspect_waiting(state):
     partition, home = sub_queue(state).partition, sub_queue(state).home
-    suspects = partition.suspects["t", None, ()] = SubQueue(partition, "t", home)
+    suspects = partition.suspects["t", None, (), 0] = SubQueue(partition, "t", home)
     suspects.tasks.add(task(state, "waits"))
     state.ready.suspects[suspects] = None
     worker(state).leases.clear()
@@ -201,6 +201,7 @@ FAULTS = {
     "w is missing from its worker group": lambda s: group(s).members.clear(),
     "w: the flag is_reserved": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
+    "suspects_of does not match": lambda s: s.groups.add_suspect(worker(s), 9, 1),
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
     "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(
         {SubQueue(sub_queue(s).partition, "x", sub_queue(s).home): None}

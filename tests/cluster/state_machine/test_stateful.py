@@ -126,7 +126,7 @@ class Clients(RuleBasedStateMachine):
 
     @initialize(
         commands=st.lists(REGISTRATIONS, min_size=1, max_size=4),
-        version=st.sampled_from((1, 2, 3, 3)),
+        version=st.sampled_from((1, 2, 3, 3, 4, 4, 4)),
     )
     def begin(self, commands, version):
         self.do(BeginTerm("n1"), RaiseVersion(version), *commands)
@@ -163,6 +163,31 @@ class Clients(RuleBasedStateMachine):
         )
         results = [(task.new.id, token, b"r") for token, task in worker.held.items()][:count]
         self.do(CompleteBatch((*results, *results[:1], (ids[-1], 1, b""), ("none", 2, b""))))
+
+    @precondition(lambda self: self.running())
+    @rule(
+        some=SOME,
+        command=REGISTRATIONS,
+        times=st.integers(1, 6),
+        seconds=st.sampled_from([0, 0, 31, 61]),
+    )
+    def crash_again_and_again(self, some, command, times, seconds):
+        """Replace the worker of one task, each time after the task has run for *seconds*."""
+        task = self.reference.tasks[pick(self.running(), some)[0]]
+        for _ in range(times):
+            self.keep_alive(seconds * 1_000)
+            self.keep_alive(LEASE_MS, but=task.worker_id)
+            self.join(command, 3, is_standing=True)
+
+    def keep_alive(self, ms, but=None):
+        self.pass_time(ms)
+        workers = [each for each in self.reference.workers.values() if each.id != but]
+        self.do(*(Heartbeat(each.id, tuple(each.held), each.node) for each in workers))
+
+    @precondition(lambda self: self.reference.version == 3 and self.reference.suspects())
+    @rule()
+    def upgrade_with_suspects(self):
+        self.do(RaiseVersion(4))
 
     @rule(command=OPTIONS_SET)
     def set_type_options(self, command):

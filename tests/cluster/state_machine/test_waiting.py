@@ -3,7 +3,6 @@
 from quorate.cluster.state_machine.commands import Cancel, Drain, Heartbeat, RaiseVersion, Suspend
 from quorate.cluster.state_machine.queries import Count
 from quorate.cluster.state_machine.queue_commands import PauseQueue
-from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 NO_SLOT = "no worker that can run this task has a free slot"
 
@@ -95,8 +94,8 @@ def test_a_task_whose_workers_are_out_of_reach_says_so(driver):
     )
 
 
-def test_a_suspect_waits_for_a_free_worker(driver):
-    driver.do(RaiseVersion(NEWEST_VERSION))
+def test_a_suspect_of_version_3_waits_for_a_free_worker(driver):
+    driver.do(RaiseVersion(3))
     driver.worker("v", slots=2)
     driver.submit("a", "b")
     driver.after(15_000)

@@ -123,6 +123,25 @@ def test_a_worker_whose_options_are_refused_registers_without_them() -> None:
     assert wire.said() == [("register", "w1", "w", 2, ("q",), ("t",), ())]
 
 
+def test_a_node_that_knows_no_child_processes_still_gets_the_options() -> None:
+    options = {"t": {"timeout": 5}}
+    wire = Wire()
+    wire.session = Session(
+        Description(
+            name="w", slots=2, queues=(), types=("t",), options=options, has_child_processes=True
+        ),
+        lambda: "w1",
+    )
+    wire.session.connected()
+    before = wire.said()
+
+    errors = [{"field": "child_processes", "message": "unknown field"}]
+    wire.answer("register", 422, {"code": "invalid", "errors": errors})
+
+    assert before == [("register", "w1", "w", 2, (), ("t",), (), options, True)]
+    assert wire.said() == [("register", "w1", "w", 2, (), ("t",), (), options)]
+
+
 def test_only_the_wrong_options_are_left_out() -> None:
     options: dict[str, dict[str, Any]] = {
         "a": {"queue": "q"},

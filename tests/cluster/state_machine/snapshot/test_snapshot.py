@@ -76,7 +76,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Tally.__slots__) == set(TALLY)
     assert set(WorkerGroups.__slots__) == {
         *("fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved"),
-        "yielded",
+        *("yielded", "suspects_of"),
     }
     assert set(Schedules.__slots__) == {
         *SCHEDULE_COUNTS,

@@ -4,389 +4,415 @@ import pytest
 
 from quorate.cluster.state_machine.commands import (
     Cancel,
-    Drain,
     Heartbeat,
-    Leave,
     Offer,
     RaiseVersion,
     Release,
-    Resume,
     Retry,
-    Suspend,
+    Tick,
 )
+from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
-from quorate.cluster.state_machine.tasks import suspects
-from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
+from tests.cluster.state_machine.conftest import Driver
+from tests.cluster.state_machine.copying import copy_of
 
 LEASE_MS = 15_000
-BACKOFF_MS = 10_000
+MINUTE_MS = 60_000
+CRITICAL = 9
 BOTH = ("default", "q")
 
 
+class Fleet(Driver):
+    """A driver whose workers send heartbeats until they are killed."""
+
+    def __init__(self, version=4):
+        super().__init__()
+        self.do(RaiseVersion(version))
+        self.alive = []
+        self.crashes = 0
+
+    def start(self, slots=8, **fields):
+        worker_id = f"w{self.index}"
+        self.alive.append(worker_id)
+        self.worker(worker_id, slots, **({"queues": BOTH} | fields))
+        return worker_id
+
+    def wait(self, ms):
+        self.cluster_ms += ms
+        self.wall_ms += ms
+        tokens = {each: tuple(lease.token for lease in self.leases(each)) for each in self.alive}
+        self.entry(*(Heartbeat(each, held, "n1") for each, held in tokens.items()), Tick())
+
+    def kill(self, worker_id):
+        self.alive.remove(worker_id)
+        self.crashes += 1
+        self.wait(LEASE_MS)
+
+    def lose(self, times, slots=8, **fields):
+        """Start a worker and kill it, *times* in a row."""
+        for _ in range(times):
+            self.kill(self.start(slots, **fields))
+
+    def set_aside(self, *task_ids, **fields):
+        """Let tasks of the queue `q` lose two workers, and pause that queue."""
+        self.submit(*task_ids, queue="q", **fields)
+        self.lose(2, queues=("q",))
+        self.do(PauseQueue("q"))
+
+    def resume(self):
+        self.do(ResumeQueue("q"))
+
+    def reload(self):
+        self.machine = copy_of(self.machine)
+
+
 @pytest.fixture
-def driver(driver):
-    driver.do(RaiseVersion(SUSPECTS_FROM))
-    return driver
+def fleet():
+    return Fleet()
 
 
-def make_suspects(driver, *task_ids, **fields):
-    """Run these tasks from the queue `q` on a worker that is then lost, and pause the queue."""
-    driver.submit(*task_ids, queue="q", **fields)
-    driver.worker("lost", slots=9, queues=("q",))
-    driver.after(LEASE_MS)
-    driver.do(PauseQueue("q"))
+def run_with_killers(fleet, slots, **fields):
+    """Run all tasks on one worker at a time. Tasks whose id begins with `!` kill it at once."""
+    while held := fleet.held(worker := fleet.start(slots, **fields)):
+        while held and not any(task_id.startswith("!") for task_id in held):
+            fleet.complete(held[0])
+            held = fleet.held(worker)
+        if not held:
+            return
+        fleet.kill(worker)
 
 
-def resume(driver):
-    driver.do(ResumeQueue("q"))
+# One loss.
 
 
-def lose_with_what_they_get(driver, *worker_ids):
-    for worker_id in worker_ids:
-        driver.worker(worker_id, slots=9, queues=BOTH)
-        driver.after(LEASE_MS)
+def test_after_one_loss_all_tasks_run_again_side_by_side(fleet):
+    fleet.submit(*"abcdefgh")
+    fleet.lose(1)
 
+    assert fleet.held(fleet.start()) == list("abcdefgh")
+    assert fleet.task("a").error == (
+        "the worker was lost once while it ran this task: the task runs again"
+    )
 
-# Which task is blamed when a worker is lost.
 
+def test_a_task_that_lost_one_worker_does_not_keep_a_critical_task_waiting(fleet):
+    fleet.submit("sleep")
+    fleet.lose(1)
+    worker = fleet.start()
 
-def test_a_task_that_kills_its_workers_fails_and_its_neighbours_do_not(driver):
-    driver.submit("a", "deadly", "b", "c")
-    for n in range(9):
-        driver.worker(str(n), slots=4)
-        while (held := driver.held(str(n))) and "deadly" not in held:
-            driver.complete(held[0])
-        driver.after(LEASE_MS)
+    fleet.submit("urgent", priority=CRITICAL)
 
-    assert {driver.status(task_id) for task_id in "abc"} == {"completed"}
-    assert driver.status("deadly") == "failed"
-    assert driver.task("deadly").error == "the worker was lost 3 times while it ran only this task"
+    assert fleet.held(worker) == ["sleep", "urgent"]
 
 
-def test_a_loss_in_company_is_charged_to_nobody(driver):
-    make_suspects(driver, "a", "b")
+@pytest.mark.parametrize("end", ["fail", "release"])
+def test_losses_are_not_in_a_row_if_a_worker_reported_in_between(fleet, end):
+    fleet.submit("a")
+    fleet.lose(1)
+    worker = fleet.start()
+    fleet.fail("a") if end == "fail" else fleet.do(Release("a", fleet.token("a")))
+    fleet.wait(MINUTE_MS)
+    fleet.kill(worker)
+    fleet.submit("b")
 
-    error = "the worker was lost while it ran this task and others: the task runs alone next"
-    assert (driver.task("a").error, driver.task("b").error) == (error, error)
+    assert fleet.held(fleet.start()) == ["a", "b"]
 
 
-def test_a_task_that_was_alone_is_charged(driver):
-    driver.submit("a")
-    errors = []
-    for worker_id in ("u", "v", "w"):
-        lose_with_what_they_get(driver, worker_id)
-        errors.append(driver.task("a").error)
+# Narrowing.
 
-    assert driver.status("a") == "failed"
-    assert errors == [
-        "the worker was lost once while it ran only this task: the task runs alone again",
-        "the worker was lost 2 times while it ran only this task: the task runs alone again",
-        "the worker was lost 3 times while it ran only this task",
-    ]
 
+def test_each_further_loss_halves_the_suspects_on_a_worker(fleet):
+    fleet.submit(*"abcdefgh")
+    counts = []
+    for _ in range(5):
+        worker = fleet.start()
+        while "a" not in fleet.held(worker):
+            fleet.complete(fleet.held(worker)[0])
+        counts.append(len(fleet.held(worker)))
+        fleet.kill(worker)
 
-def test_losses_under_the_former_rules_do_not_count(driver):
-    driver.machine.state.machine_version = SUSPECTS_FROM - 1
-    driver.submit("a")
-    lose_with_what_they_get(driver, "u", "v")
-    driver.do(RaiseVersion(SUSPECTS_FROM))
-    lose_with_what_they_get(driver, "w", "x")
-    before = driver.status("a")
-    lose_with_what_they_get(driver, "y")
+    assert counts == [8, 8, 4, 2, 1]
 
-    assert (before, driver.status("a")) == ("pending", "failed")
 
+def test_other_tasks_run_beside_suspects(fleet):
+    fleet.set_aside(*"abcd")
+    fleet.resume()
+    worker = fleet.start()
+    fleet.reload()
 
-def test_a_suspect_that_is_to_be_cancelled_is_cancelled_with_its_worker(driver):
-    driver.submit("a")
-    lose_with_what_they_get(driver, "u", "v")
-    driver.worker("w")
-    driver.do(Cancel("a"))
-    driver.after(LEASE_MS)
+    fleet.submit("1", "2")
 
-    assert driver.status("a") == "cancelled"
+    assert fleet.held(worker) == ["a", "b", "1", "2"]
+    assert fleet.task("c").waiting_for == "free_worker"
+    assert "runs as many such tasks as it may" in fleet.task("c").waiting_detail
 
 
-def test_late_results_of_suspects_that_wait_are_taken(driver):
-    make_suspects(driver, "a", "b")
+def test_the_halves_run_at_the_same_time_on_two_workers(fleet):
+    fleet.set_aside(*"abcd")
+    workers = fleet.start(), fleet.start()
 
-    assert driver.complete("b", 2).status == "completed"
-    assert driver.fail("a", 1).status == "retrying"
+    fleet.resume()
 
+    assert [fleet.held(worker) for worker in workers] == [["a", "c"], ["b", "d"]]
 
-# How a task is scheduled while it is suspected of crashing its worker.
 
+def test_suspects_keep_their_place_among_the_waiting_tasks(fleet):
+    fleet.set_aside(*"ab")
+    worker = fleet.start(slots=1)
+    fleet.submit("1", "2")
+    fleet.submit("urgent", priority=CRITICAL)
+    fleet.resume()
 
-def test_a_suspect_runs_alone_on_a_worker_with_many_slots(driver):
-    make_suspects(driver, "a", "b")
-    resume(driver)
-    driver.worker("w", slots=9, queues=BOTH)
+    assert fleet.work_off(worker) == ["1", "urgent", "a", "b", "2"]
 
-    driver.submit("c")
 
-    assert driver.held() == ["a"]
-    assert (driver.task("b").waiting_for, driver.task("c").waiting_for) == ("free_worker", "slot")
+def test_prefetched_tasks_do_not_keep_a_suspect_from_its_slot(fleet):
+    fleet.set_aside(*"ab")
+    worker = fleet.start(slots=1)
+    fleet.do(Offer(worker, 2, 1, is_standing=True, ahead=(("t", 1),)))
+    fleet.submit(*"12345")
+    fleet.complete("1")
+    fleet.resume()
 
+    assert fleet.work_off(worker) == ["2", "3", "a", "4", "b", "5"]
 
-def test_a_busy_worker_gets_free_for_a_suspect_and_takes_others_before_the_next(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("w", slots=2, queues=BOTH)
-    driver.submit(*"123456")
-    resume(driver)
-    held = [driver.held()]
-    while driver.held():
-        driver.complete(driver.held()[0])
-        held.append(driver.held())
 
-    assert held == [
-        *(["1", "2"], ["2"], ["a"]),
-        *(["3", "4"], ["4"], ["b"]),
-        *(["5", "6"], ["6"], []),
-    ]
+def test_suspects_beyond_the_budget_of_an_entry_start_in_the_next(fleet, monkeypatch):
+    fleet.set_aside(*"abcdefgh")
+    worker = fleet.start()
+    monkeypatch.setattr("quorate.cluster.state_machine.tasks.timers.UNITS_MAX", 3)
 
+    fleet.resume()
+    first, due_ms = fleet.held(worker), fleet.machine.next_deadline().cluster_ms
+    fleet.do(Tick())
 
-def test_suspects_of_several_types_go_by_their_turn(driver):
-    driver.submit("a", queue="q", type="x")
-    driver.submit("b", queue="q", type="y")
-    make_suspects(driver, "c")
-    resume(driver)
-    driver.worker("w", slots=3, queues=BOTH)
+    assert (first, due_ms, fleet.held(worker)) == (list("abc"), fleet.cluster_ms, list("abcd"))
 
-    assert driver.work_off() == ["a", "b", "c"]
 
+# Who becomes a dead letter.
 
-def test_others_go_on_with_the_rest_while_one_runs_suspects(driver):
-    make_suspects(driver, "a", "b", "c")
-    resume(driver)
-    for worker_id in ("u", "v", "w"):
-        driver.worker(worker_id, queues=BOTH)
 
-    driver.submit("d", "e")
+@pytest.mark.parametrize(("killers", "crashes_max"), [({0}, 10), ({31}, 10), ({3, 4, 20}, 26)])
+def test_only_the_tasks_that_kill_their_workers_fail(fleet, killers, crashes_max):
+    ids = [f"{'!' * (number in killers)}{number}" for number in range(40)]
+    fleet.submit(*ids)
 
-    assert [driver.held(worker_id) for worker_id in ("u", "v", "w")] == [["a"], ["d"], ["e"]]
+    run_with_killers(fleet, slots=32)
 
+    expected = ["failed" if number in killers else "completed" for number in range(40)]
+    assert [fleet.status(task_id) for task_id in ids] == expected
+    assert fleet.crashes <= crashes_max
 
-def test_half_of_the_workers_may_run_suspects(driver):
-    make_suspects(driver, "a", "b", "c", "d")
-    for worker_id in ("t", "u", "v", "w"):
-        driver.worker(worker_id, queues=BOTH)
-    resume(driver)
 
-    held = [driver.held(worker_id) for worker_id in ("t", "u", "v", "w")]
+def test_a_task_that_is_always_alone_fails_after_three_losses(fleet):
+    fleet.submit("!")
 
-    assert held == [["a"], ["b"], [], []]
+    run_with_killers(fleet, slots=8)
 
+    assert fleet.crashes == 3
+    assert fleet.task("!").error == "the worker was lost 3 times while it ran only this task"
 
-def test_no_more_workers_run_suspects_than_an_entry_can_look_at(driver, monkeypatch):
-    monkeypatch.setattr(suspects, "PLACES_MAX", 1)
-    make_suspects(driver, "a", "b")
-    for worker_id in ("t", "u", "v", "w"):
-        driver.worker(worker_id, queues=BOTH)
-    resume(driver)
 
-    assert (driver.status("a"), driver.status("b")) == ("processing", "pending")
+def test_a_task_that_kills_its_worker_after_the_minute_fails_too(fleet):
+    fleet.submit("!")
+    others = []
+    while fleet.status("!") != "failed" and fleet.crashes < 20:
+        worker = fleet.start()
+        while "!" not in fleet.held(worker):
+            fleet.complete(fleet.held(worker)[0])
+        others.append(str(fleet.crashes))
+        fleet.submit(others[-1])
+        fleet.wait(2 * MINUTE_MS)
+        assert others[-1] in fleet.held(worker)
+        fleet.kill(worker)
+        fleet.reload()
 
+    assert fleet.crashes == 6
+    assert "lost 3 times while it ran this task and no other" in fleet.task("!").error
+    assert "failed" not in [fleet.status(task_id) for task_id in others]
 
-def test_the_worker_that_holds_the_least_gets_free(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("more", slots=3, queues=BOTH)
-    driver.worker("less", slots=2, queues=BOTH)
-    driver.submit(*"1234567")
-    resume(driver)
-    for worker_id in ("more", "less"):
-        driver.complete(driver.held(worker_id)[0])
 
-    assert (len(driver.held("more")), len(driver.held("less"))) == (3, 1)
+def test_a_long_task_on_trial_does_not_fail_for_the_killers_that_join_it(fleet):
+    fleet.submit("long")
+    fleet.lose(2)
+    fleet.start()
+    for killer in ("!1", "!2", "!3", "!4"):
+        fleet.submit(killer)
+        fleet.wait(MINUTE_MS)
+        assert fleet.held(fleet.alive[0]) == ["long", killer]
+        fleet.kill(fleet.alive[0])
+        worker = fleet.start()
+        assert fleet.held(worker) == [killer]
+        fleet.kill(worker)
+        fleet.do(Cancel(killer))
+        fleet.start()
 
+    assert fleet.status("long") == "processing"
 
-def test_a_free_worker_takes_the_suspect_that_another_was_getting_free_for(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("busy", slots=2, queues=BOTH)
-    driver.submit("1", "2")
-    resume(driver)
-    driver.worker("free", queues=BOTH)
-    driver.submit("3")
-    driver.complete("1")
 
-    assert (driver.held("free"), driver.held("busy")) == (["a"], ["2", "3"])
+def test_a_task_that_is_to_be_cancelled_is_cancelled_with_its_last_worker(fleet):
+    fleet.submit("a")
+    fleet.lose(2)
+    worker = fleet.start()
+    fleet.do(Cancel("a"))
+    fleet.kill(worker)
 
+    assert fleet.status("a") == "cancelled"
 
-def test_who_was_charged_waits_behind_the_other_suspects(driver):
-    make_suspects(driver, "a", "b")
-    resume(driver)
-    lose_with_what_they_get(driver, "v")
-    driver.worker("w", queues=BOTH)
 
-    assert driver.held() == ["b"]
+def test_a_retried_dead_letter_is_on_trial_from_the_start(fleet):
+    fleet.submit("a")
+    fleet.lose(3)
+    fleet.do(Retry("a"))
+    worker = fleet.start()
+    fleet.submit("b")
 
+    assert fleet.held(worker) == ["a"]
 
-def test_a_dead_letter_that_killed_its_workers_runs_alone_when_it_is_retried(driver):
-    driver.submit("a")
-    lose_with_what_they_get(driver, "u", "v", "w")
-    driver.do(Retry("a"))
-    driver.worker("x", slots=3)
-    driver.submit("b")
 
-    assert driver.held("x") == ["a"]
+# Workers whose handlers run in child processes.
 
 
-# Long polls.
+@pytest.mark.parametrize(("losses", "held"), [(4, 8), (5, 4)])
+def test_with_child_processes_suspicion_begins_at_the_fifth_loss(fleet, losses, held):
+    fleet.submit(*"abcdefgh")
 
+    fleet.lose(losses, has_child_processes=True)
 
-def test_a_poll_is_given_a_suspect_once_its_worker_holds_nothing(driver):
-    make_suspects(driver, "a", "b")
-    driver.register("w", 4, queues=BOTH)
-    driver.submit("1")
-    driver.do(Offer("w", 1, 1, is_standing=False))
-    resume(driver)
-    driver.submit("2")
-    driver.do(Offer("w", 2, 3, is_standing=False))
-    beside_another = driver.held()
-    driver.complete("1")
+    assert len(fleet.held(fleet.start())) == held
 
-    assert (beside_another, driver.held()) == (["1"], ["a"])
 
+def test_a_task_that_kills_workers_with_child_processes_fails_in_the_end(fleet):
+    fleet.submit("!")
 
-def test_a_worker_that_asks_for_nothing_does_not_hold_up_a_suspect(driver):
-    make_suspects(driver, "a", "b")
-    driver.register("polls", queues=BOTH)
-    driver.submit("1")
-    driver.do(Offer("polls", 1, 1, is_standing=False))
-    driver.worker("busy", slots=2, queues=BOTH)
-    driver.submit("2", "3", "4")
-    resume(driver)
-    driver.complete("1")
-    driver.complete("2")
-    driver.complete("3")
+    run_with_killers(fleet, slots=8, has_child_processes=True)
 
-    assert driver.held("busy") == ["a"]
+    assert (fleet.status("!"), fleet.crashes) == ("failed", 7)
 
 
-# When a task is no longer suspected of crashing its worker.
+# Trials.
 
 
-@pytest.mark.parametrize(
-    ("end", "held"), [("complete", ["c"]), ("fail", ["a", "c"]), ("release", ["a", "c"])]
-)
-def test_a_run_that_its_worker_ends_clears_a_suspect(driver, end, held):
-    make_suspects(driver, "a", "b")
-    driver.do(Cancel("b"))
-    resume(driver)
-    driver.worker("w", slots=3, queues=BOTH)
-    if end == "release":
-        driver.do(Release("a", driver.token("a")))
-    else:
-        getattr(driver, end)("a")
-    driver.after(BACKOFF_MS)
-    driver.submit("c")
+def test_a_trial_keeps_other_tasks_waiting_for_a_minute_and_says_so(fleet):
+    fleet.set_aside("sleep")
+    fleet.resume()
+    worker = fleet.start()
+    fleet.submit("urgent", priority=CRITICAL)
+    fleet.wait(MINUTE_MS - 1_000)
+    fleet.reload()
+    waiting, due_ms = fleet.task("urgent"), fleet.machine.next_deadline().cluster_ms
+    fleet.wait(1_000)
 
-    assert driver.held() == held
-    assert driver.task("a").error == ("broken" if end == "fail" else None)
+    assert "a worker is reserved for up to 1 s more" in waiting.waiting_detail
+    assert (due_ms, fleet.held(worker)) == (fleet.cluster_ms, ["sleep", "urgent"])
 
 
-def test_a_timeout_clears_nobody(driver):
-    make_suspects(driver, "a", "b", timeout_ms=LEASE_MS + 1)
-    driver.do(Cancel("b"))
-    resume(driver)
-    driver.worker("w", slots=3, queues=BOTH)
-    for ms in (LEASE_MS - 1, 2, BACKOFF_MS):
-        driver.after(ms)
-        driver.heartbeat("w", *(lease.token for lease in driver.leases()))
-    driver.submit("c")
+def test_only_one_worker_is_reserved_for_trials(fleet):
+    fleet.set_aside("a")
+    fleet.resume()
+    fleet.do(PauseQueue("q"))
+    fleet.submit("b")
+    fleet.lose(2)
+    fleet.resume()
+    workers = [fleet.start() for _ in range(4)]
+    during = [fleet.held(worker) for worker in workers]
+    fleet.wait(MINUTE_MS)
 
-    assert (driver.task("a").attempts, driver.held()) == (1, ["a"])
+    assert during == [["a"], [], [], []]
+    assert [fleet.held(worker) for worker in workers] == [["a"], ["b"], [], []]
 
 
-def test_a_worker_that_is_not_heard_while_a_task_times_out_gets_nothing_until_it_is(driver):
-    driver.worker()
-    driver.after(1)
-    driver.submit("a", timeout_ms=100)
-    driver.after(100)
-    driver.submit("b")
-    unheard = driver.held()
+def test_a_busy_worker_is_drained_for_a_trial(fleet):
+    fleet.set_aside("a")
+    worker = fleet.start(slots=2)
+    fleet.submit(*"1234")
+    fleet.resume()
+    held = []
+    while now := fleet.held(worker):
+        held.append(now)
+        fleet.complete(now[0])
 
-    driver.heartbeat()
+    assert held == [["1", "2"], ["2"], ["a"], ["3", "4"], ["4"]]
 
-    assert (unheard, driver.held()) == ([], ["b"])
 
+def test_a_worker_with_a_long_task_is_reserved_for_a_minute_in_all(fleet):
+    fleet.set_aside("a")
+    worker = fleet.start()
+    fleet.submit("long")
+    fleet.resume()
+    fleet.submit("urgent", priority=CRITICAL)
+    seen = []
+    for _ in range(2):
+        fleet.wait(29_000)
+        fleet.wait(fleet.machine.next_deadline().cluster_ms - fleet.cluster_ms)
+        seen.append(fleet.held(worker))
 
-def test_what_was_not_delivered_stays_a_suspect(driver):
-    make_suspects(driver, "a", "b")
-    driver.do(Cancel("b"))
-    resume(driver)
-    driver.worker("w", slots=3, queues=BOTH)
-    driver.after(LEASE_MS - 1)
-    driver.heartbeat("w")
-    driver.submit("c")
+    assert seen == [["long", "a"], ["long", "a", "urgent"]]
 
-    assert (driver.task("a").deliveries, driver.held()) == (3, ["a"])
 
+def test_an_idle_worker_takes_the_trial_that_another_was_drained_for(fleet):
+    fleet.set_aside("a")
+    busy = fleet.start()
+    fleet.submit("1")
+    fleet.resume()
+    idle = fleet.start(queues=("q",))
+    fleet.submit("2")
 
-# A task that is suspected of crashing its worker must not hold up other work.
+    assert (fleet.held(idle), fleet.held(busy)) == (["a"], ["1", "2"])
 
 
-def test_suspects_that_are_cancelled_or_purged_let_a_worker_go_on(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("w", slots=2, queues=BOTH)
-    driver.submit("1", "2")
-    resume(driver)
-    driver.complete("1")
-    driver.submit("3")
-    reserved = driver.held()
-    driver.do(Cancel("a"))
-    driver.do(PurgeQueue("purge", "q"))
+def test_a_trial_that_is_purged_frees_its_worker(fleet):
+    fleet.set_aside("a")
+    worker = fleet.start()
+    fleet.submit("1")
+    fleet.resume()
+    fleet.submit("2")
+    reserved = fleet.held(worker)
+    fleet.do(PurgeQueue("purge", "q"))
 
-    assert (reserved, driver.held()) == (["2"], ["2", "3"])
+    assert (reserved, fleet.held(worker)) == (["1"], ["1", "2"])
 
 
-def test_suspects_of_a_paused_queue_hold_up_nobody(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("w", slots=2, queues=BOTH)
+@pytest.mark.parametrize("backlog", [(), ("x", "y", "z")])
+def test_a_trial_does_not_starve_behind_long_tasks_with_its_limit(fleet, backlog):
+    limits = (("l", 1),)
+    fleet.do(SetLimit("l", LimitSettings(concurrency=1)))
+    fleet.set_aside("a", limits=limits)
+    worker = fleet.start(slots=2)
+    fleet.submit("long")
+    fleet.submit("1", limits=limits)
+    if backlog:
+        fleet.submit(*backlog)
+    fleet.resume()
+    fleet.wait(5 * MINUTE_MS)
 
-    driver.submit("1", "2")
+    fleet.complete("1")
 
-    assert driver.held() == ["1", "2"]
+    assert fleet.held(worker) == ["long", "a"]
 
 
-def test_a_suspended_node_is_given_no_suspect(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("w", queues=BOTH)
-    driver.do(Suspend("n1"))
-    resume(driver)
-    suspended = driver.held()
-    driver.do(Resume("n1"))
+# State from version 3.
 
-    assert (suspended, driver.held()) == ([], ["a"])
 
+def test_waiting_suspects_of_version_3_run_side_by_side_after_the_upgrade():
+    fleet = Fleet(version=3)
+    fleet.submit(*"abcd")
+    fleet.lose(1)
+    worker = fleet.start()
+    fleet.reload()
+    fleet.do(RaiseVersion(4))
+    before = fleet.held(worker)
+    fleet.wait(MINUTE_MS)
 
-def test_a_worker_that_connects_elsewhere_goes_on_getting_free(driver):
-    make_suspects(driver, "a", "b")
-    driver.worker("w", slots=2, queues=BOTH)
-    driver.submit("1", "2", "3")
-    resume(driver)
-    driver.do(Heartbeat("w", (3, 4), "n2"))
-    driver.complete("1")
-    driver.complete("2")
+    assert (before, fleet.held(worker)) == (["a"], list("abcd"))
 
-    assert driver.held() == ["a"]
 
+def test_crashes_of_version_3_still_count():
+    fleet = Fleet(version=3)
+    fleet.submit("a")
+    fleet.lose(2)
+    fleet.do(RaiseVersion(4))
+    fleet.lose(1)
 
-def test_a_draining_worker_may_hand_a_suspect_back(driver):
-    make_suspects(driver, "a", "b")
-    resume(driver)
-    driver.worker("w", queues=BOTH)
-    driver.do(Drain("w"))
-    driver.do(Release("a", driver.token("a")))
-
-    assert (driver.status("a"), driver.task("a").waiting_for) == ("pending", "worker")
-
-
-@pytest.mark.parametrize(("make", "held"), [(Drain, ["b"]), (Leave, ["a"])])
-def test_a_worker_that_goes_leaves_suspects_to_others(driver, make, held):
-    make_suspects(driver, "a", "b")
-    resume(driver)
-    driver.worker("v", queues=BOTH)
-    driver.do(make("v"))
-    driver.worker("w", queues=BOTH)
-
-    assert driver.held() == held
+    assert fleet.status("a") == "failed"

@@ -1,0 +1,170 @@
+"""Checks the rules for tasks that lose their workers, from version 4 of the state machine.
+
+The checker counts losses from the events of the log. No event says which tasks are on trial or
+which workers are reserved, so it reads these two facts from the state machine.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from math import ceil, inf
+
+from quorate.cluster.state_machine.commands import Register
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import SLOTS_MAX, Run
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
+
+HALVING_FROM = 4
+MINUTE_MS = 60_000
+CRASHES_MAX = 3
+_LOST = "worker lost"
+_BLAMED = "the worker was lost"
+# After these errors, a task's losses are still in a row: no worker has reported on it.
+_NO_REPORT = ("not delivered", "worker left", _LOST)
+_ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "released", "removed")
+
+
+@dataclass(slots=True)
+class _Losses:
+    """The workers that one task has lost in a row."""
+
+    count: int = 0
+    alone: int = 0  # Those that had no other task.
+    unexplained: int = 0  # Those lost during its trial, beside tasks that have lost none since.
+    suspects_max: float = inf  # An upper bound of how many suspects may share its worker.
+    beside: str | None = None  # The task on trial that was on its last lost worker.
+    is_suspected: bool = False  # Whether the rules allow the cluster to suspect it.
+
+
+class Suspicions:
+    """Tracks the losses of each task, and checks how the cluster narrows down the culprit."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._losses: defaultdict[str, _Losses] = defaultdict(_Losses)
+        self._workers: dict[str, Register] = {}
+        # For each worker, when it last got a task that was not on trial, or else when it joined.
+        self._served_ms: dict[str, int] = {}
+        self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
+        self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
+
+    def registered(self, command: Register) -> None:
+        """Record how a worker describes itself."""
+        self._workers.setdefault(command.worker_id, command)
+        self._served_ms.setdefault(command.worker_id, self._machine.cluster_time_ms)
+
+    def before(self) -> None:
+        """Record the state before the next entry is applied."""
+        self._on_trial = {task for _, task, _ in self._trials()}
+        if self._machine.version >= HALVING_FROM:
+            return
+        # Whatever the former rules have counted against a task stays valid.
+        for task in self._machine.state.space(DEFAULT_NAMESPACE).tasks.values():
+            if task.run is not None and task.run.is_suspect:
+                self._losses[task.id] = _Losses(alone=task.run.killed, is_suspected=True)
+            else:
+                self._losses.pop(task.id, None)
+
+    def happened(self, event: Event, held: list[str]) -> Iterator[Finding]:
+        """Check one event. *held* are the tasks that its worker had before, the oldest first."""
+        worker, task = event.worker_id or "", event.task_id or ""
+        if event.kind == "leased":
+            yield from self._leased(worker, task, held)
+        elif event.kind == "worker_lost":
+            self._lost(worker, held)
+        elif event.kind in _ENDS:
+            yield from self._ended(event, task)
+
+    def after(self) -> Iterator[Finding]:
+        """Check the state after an entry."""
+        returned, self._returned = self._returned, []
+        for task_id in returned:
+            task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+            run = (task and task.run) or Run()
+            losses = self._losses[task_id]
+            if run.is_suspect and run.suspects_max < SLOTS_MAX and not losses.is_suspected:
+                yield (
+                    "a task is suspected only after repeated losses",
+                    f"{task_id} is a suspect after {losses.count} lost workers",
+                )
+        for worker, task_id, since_ms in self._trials():
+            is_reserved = self._machine.state.space(DEFAULT_NAMESPACE).workers[worker].is_reserved
+            if is_reserved and since_ms + MINUTE_MS <= self._machine.cluster_time_ms:
+                yield (
+                    "a task runs alone for a minute at most",
+                    f"{worker} has been reserved for {task_id} since {since_ms} ms",
+                )
+
+    def _trials(self) -> Iterator[tuple[str, str, int]]:
+        """Yield the worker, the task and the start time of each trial that is running."""
+        space = self._machine.state.space(DEFAULT_NAMESPACE)
+        for session in self._machine.state.sessions.values():
+            for task in session.leases.values():
+                run = space.tasks[task].run or Run()
+                if run.is_suspect and not run.suspects_max:
+                    yield session.id, task, run.leased_at_ms or 0
+
+    def _leased(self, worker: str, task: str, held: list[str]) -> Iterator[Finding]:
+        now_ms = self._machine.cluster_time_ms
+        limits = [self._losses[each].suspects_max for each in (task, *held) if each in self._losses]
+        limits = [limit for limit in limits if limit < inf]
+        if limits and len(limits) > min(limits):
+            yield (
+                "each loss halves the suspects that run together",
+                f"{worker} got {task} while it also had {', '.join(held)}",
+            )
+        # The worker was reserved after it had got its last task, or when it got the one on trial.
+        if self._on_trial.intersection(held) and now_ms < self._served_ms[worker] + MINUTE_MS:
+            yield (
+                "a task on trial runs alone at first",
+                f"{worker} got {task} while it also had {', '.join(held)}",
+            )
+        if task not in self._losses:
+            self._served_ms[worker] = now_ms
+
+    def _lost(self, worker: str, held: list[str]) -> None:
+        session = self._workers[worker]
+        running = held[: session.slots]  # The others were prefetched.
+        self._returned += held
+        for task in running:
+            losses = self._losses[task]
+            losses.count += 1
+            if losses.beside is not None and losses.beside in self._losses:
+                self._losses[losses.beside].unexplained = 0
+            losses.beside = None
+        if session.has_child_processes:
+            running = [task for task in running if self._losses[task].count >= 5]
+        for task in running:
+            losses = self._losses[task]
+            losses.alone += len(held) == 1
+            if losses.count >= 2:
+                losses.is_suspected = True
+                losses.suspects_max = ceil(min(losses.suspects_max, len(running)) / 2)
+            if task in self._on_trial and len(held) > 1:
+                losses.unexplained += 1
+                for other in (each for each in held if each != task):
+                    self._losses[other].beside = task
+                    self._losses[other].is_suspected = True
+
+    def _ended(self, event: Event, task: str) -> Iterator[Finding]:
+        error = event.error or ""
+        losses = self._losses.get(task) or _Losses()
+        is_guilty = max(losses.alone, losses.unexplained) >= CRASHES_MAX
+        is_blamed = event.kind == "failed" and error.startswith(_BLAMED)
+        if is_blamed and not is_guilty:
+            yield "only a task that kills its workers fails for it", f"{task} failed: {losses}"
+        if event.kind == "released" and error == _LOST and is_guilty:
+            yield "a task that kills its workers finally fails", f"{task} runs again: {losses}"
+        if is_blamed or error == "timeout":
+            # The count starts again, but a suspect stays one.
+            is_suspected = is_blamed or losses.is_suspected
+            self._losses[task] = _Losses(
+                suspects_max=losses.suspects_max, is_suspected=is_suspected
+            )
+        elif error not in _NO_REPORT:
+            self._losses.pop(task, None)
