@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 
 from quorate.cluster.compiled import INTERPRETED
-from tests.upgrade.released import NotInHistory, unpack
+from tests.upgrade.released import RELEASES, NotInHistory, unpack
 from tests.upgrade.rolling import TODAY, rolling
 
 HTTP_PORT, RAFT_PORT = 21_300, 21_400
@@ -29,11 +29,11 @@ RESTART, UPGRADE, WAY_BACK = "restart", "upgrade", "way back"
 Waits = dict[str, list[float]]
 
 
-async def measure(rounds: int) -> Waits:
+async def measure(release: str, rounds: int) -> Waits:
     """Run the rounds. Return the clients' longest wait in each phase, in seconds, by phase name."""
     waits: Waits = defaultdict(list)
     with tempfile.TemporaryDirectory(prefix="quorate-upgrade-") as directory:
-        root = unpack(Path(directory) / "released")
+        root = unpack(release, Path(directory) / "released")
         for number in range(1, rounds + 1):
             for name, seconds in await _round(root, Path(directory, f"round{number}")):
                 waits[name].append(seconds)
@@ -61,12 +61,13 @@ def main() -> int:
     """
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    rounds = parser.parse_args().rounds
+    parser.add_argument("--release", choices=RELEASES, default="0.1.0")
+    options = parser.parse_args()
     # The released version runs as plain Python. For a fair comparison, do not use the compiled
     # modules of the current version.
     os.environ[INTERPRETED] = "1"
     try:
-        waits = asyncio.run(measure(rounds))
+        waits = asyncio.run(measure(options.release, options.rounds))
     except NotInHistory as error:
         print(error, file=sys.stderr)
         return 2

@@ -1,4 +1,4 @@
-"""Fixtures of the upgrade tests: the released version of Quorate, and terminal output."""
+"""Fixtures of the upgrade tests: the released versions of Quorate, and terminal output."""
 
 from __future__ import annotations
 
@@ -7,15 +7,21 @@ from pathlib import Path
 import pytest
 
 from tests.crash.conftest import make_nodes, report, seed
-from tests.upgrade.released import NotInHistory, unpack
+from tests.upgrade.released import RELEASES, NotInHistory, unpack
 
-__all__ = ["make_nodes", "released_root", "report", "seed"]
+__all__ = ["make_nodes", "release", "released_root", "report", "seed"]
+
+
+@pytest.fixture(scope="session", params=RELEASES)
+def release(request: pytest.FixtureRequest) -> str:
+    """Each released version."""
+    return request.param
 
 
 @pytest.fixture(scope="session")
-def released_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def released_root(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of the released packages; without the commit, the test is skipped."""
     try:
-        return unpack(tmp_path_factory.mktemp("released"))
+        return unpack(release, tmp_path_factory.mktemp("released"))
     except NotInHistory as error:
         pytest.skip(str(error))

@@ -1,4 +1,4 @@
-"""The released program, from the repository's history, and how a child process runs it.
+"""The released programs, from the repository's history, and how a child process runs them.
 
 This file imports nothing from Quorate, because the released packages must be found first.
 """
@@ -11,38 +11,57 @@ import subprocess
 import sys
 import tarfile
 from pathlib import Path
+from typing import NamedTuple
 
-COMMIT = "9ba8fc0"
 PARTS = ("cluster", "gateway", "node", "chaos", "tests/crash/runner.py")
 REPOSITORY = Path(__file__).parents[2]
+
+
+class Release(NamedTuple):
+    """A released version of Quorate."""
+
+    commit: str
+    rules: int  # The newest version of the state machine that it supports.
+    parts: tuple[str, ...]  # What it needs of the repository.
+
+
+RELEASES = {
+    "0.1.0": Release("9ba8fc0", 2, PARTS),
+    "0.2.0": Release("d555181d", 3, ("quorate", *PARTS)),
+}
 
 
 class NotInHistory(Exception):
     """The released program is not available here. The message says why."""
 
 
-def unpack(directory: Path) -> Path:
-    """Write the released packages to *directory*, and return it.
+def unpack(version: str, directory: Path) -> Path:
+    """Write the packages of the release *version* to *directory*, and return it.
 
     Raises:
         NotInHistory: this is not a git clone, or the clone lacks the release commit.
     """
-    command = ["git", "-C", str(REPOSITORY), "archive", "--format=tar", COMMIT, *PARTS]
+    commit, _, parts = RELEASES[version]
+    command = ["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit, *parts]
     try:
         done = subprocess.run(command, capture_output=True, check=False)
     except FileNotFoundError:
         raise NotInHistory("git is not installed") from None
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
-        raise NotInHistory(f"{REPOSITORY} has no commit {COMMIT} in its history: {said}")
+        raise NotInHistory(f"{REPOSITORY} has no commit {commit} in its history: {said}")
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # New in Python 3.11.4.
         archive.extractall(directory)  # noqa: S202 - the archive is from this repository.
     return directory
 
 
-def program(root: Path, module: str = "node") -> tuple[str, ...]:
-    """The arguments with which `Child.start` runs *module* of the packages at *root*."""
+def program(root: Path, module: str | None = None) -> tuple[str, ...]:
+    """The arguments with which `Child.start` runs *module* with the packages at *root*.
+
+    By default, that is their command line. In 0.1.0, there was no package `quorate`.
+    """
+    module = module or ("quorate" if (root / "quorate").exists() else "node")
     return (__spec__.name, str(root), module)
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +20,7 @@ from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.conftest import StartCluster
 from tests.node.working import working
-from tests.upgrade.released import NotInHistory, program, unpack
+from tests.upgrade.released import REPOSITORY, program
 
 
 @task("pay", queue="money", max_attempts=1)
@@ -36,19 +38,10 @@ async def echo(_context: Context, data: Any) -> Any:
     return data
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of the released program."""
-    try:
-        return unpack(tmp_path_factory.mktemp("released"))
-    except NotInHistory as error:
-        pytest.skip(str(error))
-
-
 async def test_a_released_node_serves_a_new_worker_and_a_new_client(
-    start_cluster: StartCluster, released: Path
+    start_cluster: StartCluster, released_root: Path
 ) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released))
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
     async with working(cluster.urls[0], pay, refund), Client(cluster.urls) as client:
         handle = await client.submit(pay, 5)
         wrong = await client.submit("pay", {"euro": 5}, queue="money", max_attempts=1)
@@ -62,9 +55,9 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
 
 
 async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
-    start_cluster: StartCluster, released: Path
+    start_cluster: StartCluster, released_root: Path
 ) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released))
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
     async with Client(cluster.urls) as client:
         handles = await client.submit_many([echo.submission(number) for number in range(100)])
 
@@ -75,12 +68,12 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
 
 
 async def test_a_released_node_stores_the_trace_of_a_new_client(
-    start_cluster: StartCluster, released: Path, monkeypatch: pytest.MonkeyPatch
+    start_cluster: StartCluster, released_root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(active, "_choice", active.Choice(Spans(TracerProvider())))
     trace = "0af7651916cd43dd8448eb211c80319c"
     caller = {"traceparent": f"00-{trace}-b7ad6b7169203331-01", "tracestate": "vendor=1"}
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released))
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
 
     async with Client(cluster.urls) as client:
         with active.attached(caller):
@@ -90,7 +83,7 @@ async def test_a_released_node_stores_the_trace_of_a_new_client(
 
 
 async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
-    start_cluster: StartCluster, released: Path, tmp_path: Path
+    start_cluster: StartCluster, released_root: Path, tmp_path: Path
 ) -> None:
     cluster = await start_cluster(nodes=1, workers=0)
     ended = asyncio.Event()
@@ -100,7 +93,7 @@ async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
         log=tmp_path / "worker.log",
         on_line=lambda _name, _line: None,
         on_exit=lambda _name, _status: ended.set(),
-        program=program(released),
+        program=program(released_root),
     )
     try:
         async with Client(cluster.urls) as client:
@@ -110,3 +103,29 @@ async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
     finally:
         await worker.kill()
         await ended.wait()
+
+
+@pytest.mark.parametrize("release", ["0.2.0"], indirect=True)
+async def test_a_program_of_0_2_0_uses_its_features_on_a_node_with_the_newest_rules(
+    start_cluster: StartCluster, released_root: Path, tmp_path: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0)
+    command = ["-m", *program(released_root, "tests.upgrade.program_of_0_2_0")]
+
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, *command, cluster.urls[0], tmp_path / "saved.backup"),
+        cwd=REPOSITORY,
+        stdout=asyncio.subprocess.PIPE,
+    )
+    output, _ = await process.communicate()
+
+    assert process.returncode == 0
+    assert json.loads(output) == {
+        "package": str(released_root / "quorate"),
+        "results": [0, 2, 4, 6],
+        "duplicates": [True, True],
+        "scheduled": 42,
+        "dead": ["ValueError: -1 is negative"],
+        "events": ["submitted", "leased", "completed"],
+    }
+    assert (tmp_path / "saved.backup").exists()

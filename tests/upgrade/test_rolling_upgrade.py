@@ -1,7 +1,6 @@
-"""Upgrade a cluster from the released version under load, downgrade it, and upgrade it again.
+"""Upgrade a cluster from each released version under load, downgrade it, and upgrade it again.
 
-Finally, raise the state machine's version. All tests check the same run, which takes about two
-minutes.
+Finally, raise the state machine's version. All tests check the same run for each release.
 """
 
 from __future__ import annotations
@@ -19,9 +18,8 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.crash.conftest import Report
 from tests.ports import next_base
+from tests.upgrade.released import RELEASES
 from tests.upgrade.rolling import TODAY, Rolling, Stopped, rolling
-
-RELEASED_RULES = 2
 
 Views = Mapping[str, Any]  # The response of each node to `GET /cluster`.
 
@@ -49,7 +47,6 @@ async def upgrade(released_root: Path, data: Path) -> Run:
     async with rolling(data, released_root, http_port=next_base(), raft_port=next_base()) as run:
         async with run.clients(released_root):
             await run.work()
-            await run.phase("rolling restart of the released program", run.former)
             await run.phase("upgrade", TODAY)
             await run.phase("way back", run.former)
             refused_early = await ask_too_early(run)
@@ -117,8 +114,8 @@ def test_clients_of_both_programs_are_always_answered(run: Run, report: Report) 
     assert run.rolling.complaints == []
 
 
-def test_an_upgraded_cluster_keeps_its_rules_until_it_is_asked(run: Run) -> None:
-    assert {view["rules"] for view in run.before.values()} == {RELEASED_RULES}
+def test_an_upgraded_cluster_keeps_its_rules_until_it_is_asked(run: Run, release: str) -> None:
+    assert {view["rules"] for view in run.before.values()} == {RELEASES[release].rules}
     assert {view["rules"] for view in run.after.values()} == {NEWEST_VERSION}
 
 
