@@ -127,6 +127,7 @@ async def test_a_stranger_is_dropped_with_one_line_that_says_why(
     assert reason in line
 
 
+@pytest.mark.slow
 async def test_half_a_greeting_is_dropped_once_it_has_been_silent(ledger: Ledger) -> None:
     async with Stranger(ledger.nodes, victim=VICTIM) as stranger:
         await stranger.send(greeting()[:10])

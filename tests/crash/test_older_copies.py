@@ -53,6 +53,7 @@ async def test_an_older_copy_and_a_node_that_was_away_elect_nobody_who_lacks_the
     report(ledger.summary())
 
 
+@pytest.mark.slow
 async def test_members_that_restart_as_well_and_last_still_know_that_a_copy_is_older(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
@@ -130,6 +131,7 @@ async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     await ledger.settle()
 
 
+@pytest.mark.slow
 async def test_a_node_that_moved_takes_the_place_of_one_that_answers_no_more(
     make_nodes: MakeNodes, seed: int
 ) -> None:

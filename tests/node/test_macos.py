@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from quorate.gateway import BlockingClient
 from tests.conftest import CommandLine
 
@@ -31,6 +33,7 @@ sys.exit(main())
 """
 
 
+@pytest.mark.slow
 def test_a_node_runs_without_the_calls_of_linux(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:

@@ -14,6 +14,7 @@ from tests.conftest import CommandLine
 SLACK_SECONDS = 1.4
 
 
+@pytest.mark.slow
 def test_a_call_without_a_quorum_ends_with_the_patience(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:

@@ -117,6 +117,7 @@ async def test_a_cluster_whose_ports_were_just_taken_does_not_join_who_took_them
             assert len(await client.workers()) == 1
 
 
+@pytest.mark.slow
 async def test_a_worker_is_known_by_its_session_not_by_its_name(
     start_cluster: StartCluster,
 ) -> None:
@@ -169,6 +170,7 @@ async def test_every_process_is_gone_when_the_context_ends(start_cluster: StartC
     assert {child.status for child in cluster.children.values()} == {0}
 
 
+@pytest.mark.slow
 async def test_a_frozen_process_is_thawed_to_stop_by_itself(start_cluster: StartCluster) -> None:
     cluster = await start_cluster(nodes=1, workers=0)
     cluster.freeze("node1")
@@ -178,6 +180,7 @@ async def test_a_frozen_process_is_thawed_to_stop_by_itself(start_cluster: Start
     assert cluster.children["node1"].status == 0
 
 
+@pytest.mark.slow
 async def test_a_node_comes_back_on_what_it_had(start_cluster: StartCluster) -> None:
     cluster = await start_cluster(nodes=1, workers=0)
     async with cluster.client("node1") as client:
@@ -234,6 +237,7 @@ async def test_ctrl_c_stops_everything_and_is_a_good_end(
         await until_gone(children)
 
 
+@pytest.mark.slow
 async def test_a_second_ctrl_c_ends_at_once_and_clears_the_temporary_data_away(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:

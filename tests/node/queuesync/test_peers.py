@@ -145,6 +145,7 @@ def test_any_peer_takes_requests_and_one_handles_them_in_order(peers: Peers) -> 
     assert answers == [f"{n} by {handler}" for n in range(3)] * 3
 
 
+@pytest.mark.slow
 def test_after_the_leaders_death_the_next_request_is_handled_by_another(peers: Peers) -> None:
     leader = leader_of(peers)
     with peers.asker(leader) as asker:  # Its coordinator is killed, so it connects to another one.
@@ -184,6 +185,7 @@ def test_a_request_that_dies_with_its_leader_is_handled_by_the_next(
     assert peers.wait_for("handles next") != leader
 
 
+@pytest.mark.slow
 def test_a_failed_request_stays_failed_and_the_queue_goes_on(peers: Peers) -> None:
     with peers.asker("peer1") as asker:
         with pytest.raises(QueryFailed, match="ValueError: no such luck"):

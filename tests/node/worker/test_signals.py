@@ -74,6 +74,7 @@ async def print_later(context):
 """
 
 
+@pytest.mark.slow
 async def test_a_worker_whose_terminal_is_closed_ends_what_it_runs_and_leaves(
     url: str, command_line: CommandLine
 ) -> None:
@@ -105,6 +106,7 @@ async def test_a_worker_whose_terminal_is_closed_ends_what_it_runs_and_leaves(
         assert await client.workers() == []
 
 
+@pytest.mark.slow
 async def test_a_worker_hands_back_what_does_not_end_within_the_drain_time(url: str) -> None:
     async with Client(url) as client:
         handle = await client.submit("sleep", 600)
@@ -118,6 +120,7 @@ async def test_a_worker_hands_back_what_does_not_end_within_the_drain_time(url: 
         assert (handed_back["status"], handed_back["attempts"], status) == ("pending", 0, 0)
 
 
+@pytest.mark.slow
 async def test_a_second_signal_ends_a_worker_at_once(url: str) -> None:
     async with Client(url) as client:
         handle = await client.submit("sleep", 600)

@@ -118,6 +118,7 @@ async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="looks for processes in /proc")
+@pytest.mark.slow
 async def test_heartbeats_end_with_a_worker_that_is_killed_while_it_does_not_respond(
     url: str,
 ) -> None:
