@@ -24,6 +24,8 @@ from cluster.errors import OutcomeUnknown, QuorateError
 from gateway import Client, RequestRefused, Submission
 
 PAUSE_SECONDS = 0.05
+# A round has some thirty writes. Every restart replays them, so more would only slow the test down.
+ROUND_PAUSE_SECONDS = 0.5
 REMEMBERED = 20
 MANY: dict[str, Any] = {  # Every option of a submission, so that the log contains all of them.
     "priority": "high",
@@ -72,7 +74,7 @@ async def operate(urls: list[str], ended: asyncio.Event) -> None:
             # is unsafe to repeat. All other calls must succeed.
             with suppress(RequestRefused, OutcomeUnknown):
                 await operate_once(client, queue)
-            await asyncio.sleep(PAUSE_SECONDS)
+            await asyncio.sleep(ROUND_PAUSE_SECONDS)
 
 
 async def operate_once(client: Client, queue: str) -> None:
