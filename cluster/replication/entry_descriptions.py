@@ -81,6 +81,7 @@ def _flat(task: NewTask) -> dict[str, Any]:
     values = task._asdict()
     kind = values.pop("kind")._asdict()
     del kind["left_out"]  # This field is a bit mask, which people cannot read.
+    del kind["submitted"]  # It only serves to recognize a repeated submission.
     for name in ("limits", "holds_key"):
         if not kind[name]:
             del kind[name]

@@ -8,6 +8,7 @@ number of records and returns a cursor for the next page.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
@@ -22,6 +23,8 @@ from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
 
 A_co = TypeVar("A_co", covariant=True)
+# Whether the reader may see the queue with this name. A list leaves out all other queues.
+Sees = Callable[[str], bool]
 
 EXAMINED_MAX = 5_000  # How many records one query may examine, whether they match or not.
 FAILURE_STEPS = 30  # The number of time buckets in the histogram of failures.
@@ -193,6 +196,7 @@ class ListTasks(Query[TaskPage]):
     limit: int = 50
     cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 class TaskCount(NamedTuple):
@@ -261,6 +265,7 @@ class ListWorkers(Query[WorkerPage]):
     limit: int = 1_000
     cursor: int | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,6 +381,7 @@ class ListQueues(Query[QueuePage]):
     limit: int = 50
     cursor: str | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 @dataclass(frozen=True, slots=True)

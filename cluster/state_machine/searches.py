@@ -44,7 +44,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    looks = state.space(query.namespace).listing.search(bound, wanted)
+    looks = state.space(query.namespace).listing.search(bound, wanted, query.sees)
     found: list[TaskView] = []
     examined = 0
     for look in looks:

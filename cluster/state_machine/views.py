@@ -18,8 +18,8 @@ from quorate.cluster.state_machine.model import (
     Worker,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import (
-    EXAMINED_MAX,
     Count,
     Counts,
     DeadPage,
@@ -74,19 +74,14 @@ def get_worker(state: State, query: GetWorker) -> WorkerView | None:
 
 def list_workers(state: State, query: ListWorkers) -> WorkerPage:
     """A page of the workers. Its cursor is the number of the last worker."""
-    bound = query.cursor or 0
-    following = state.space(query.namespace).roster.after(bound)
-    found: list[WorkerView] = []
-    examined = 0
-    for worker in following:
-        bound = worker.number
-        found.append(_worker(state, worker))
-        # Each lease also counts against `EXAMINED_MAX`, because the page lists the worker's tasks.
-        examined += 1 + len(worker.leases)
-        if len(found) >= query.limit or examined >= EXAMINED_MAX:
-            break
-    is_more = next(following, None) is not None
-    return WorkerPage(tuple(found), bound if is_more else None)
+    workers, following = page_of(
+        state.space(query.namespace).roster.after(query.cursor or 0),
+        query.limit,
+        key=lambda worker: worker.number,
+        is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
+        work=lambda worker: len(worker.leases),  # The page lists the worker's tasks.
+    )
+    return WorkerPage(tuple([_worker(state, worker) for worker in workers]), following)
 
 
 def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
@@ -207,28 +202,27 @@ def get_queue(state: State, query: GetQueue) -> QueueView | None:
 
 def list_queues(state: State, query: ListQueues) -> QueuePage:
     """A page of the queues. Its cursor is the name of the last queue."""
-    following = state.space(query.namespace).queues.after(query.cursor or "")
-    page = [_queue(queue) for queue in islice(following, query.limit)]
-    is_more = next(following, None) is not None
-    return QueuePage(tuple(page), page[-1].name if is_more else None)
+    queues, following = page_of(
+        state.space(query.namespace).queues.after(query.cursor or ""),
+        query.limit,
+        key=lambda queue: queue.name,
+        is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
+    )
+    return QueuePage(tuple(map(_queue, queues)), following)
 
 
 def list_dead(state: State, query: ListDead) -> DeadPage:
-    """A page of the matching dead letters. Its cursor is the sort key of the last task examined."""
+    """A page of the matching dead letters. Its cursor is the sort key of a task."""
     dead = state.space(query.namespace).dead
     wanted = TaskFilter(queue=query.queue, type=query.type)
-    following = dead.after(query.cursor or 0)
-    found: list[TaskView] = []
-    turn = 0
-    for task in islice(following, EXAMINED_MAX):
-        turn = task.turn
-        if wanted.select((task,)):
-            found.append(task_view(state, task))
-        if len(found) >= query.limit:
-            break
-    is_more = next(following, None) is not None
+    tasks, following = page_of(
+        dead.after(query.cursor or 0),
+        query.limit,
+        key=lambda task: task.turn,
+        is_wanted=lambda task: bool(wanted.select((task,))),
+    )
     total = dead.count(queue=query.queue, type_=query.type)
-    return DeadPage(tuple(found), total, turn if is_more else None)
+    return DeadPage(tuple([task_view(state, task) for task in tasks]), total, following)
 
 
 def get_operation(state: State, query: GetOperation) -> OperationView | None:

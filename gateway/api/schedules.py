@@ -140,6 +140,7 @@ def _ended(command: PutSchedule) -> ScheduleView:
     return ScheduleView(
         name=command.name,
         definition=command.definition,
+        queue=command.definition.kind.queue,
         is_paused=False,
         note=None,
         after_ms=0,

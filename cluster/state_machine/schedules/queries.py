@@ -6,12 +6,13 @@ They follow the conventions in `state_machine/queries.py`.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.paging import page_of
+from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Definition,
@@ -35,6 +36,7 @@ class ScheduleView(NamedTuple):
 
     name: str
     definition: Definition
+    queue: str  # The queue that its next task would get, which may be that of the task's type.
     is_paused: bool
     note: str | None
     after_ms: int  # All occurrences up to this time have been handled.
@@ -104,6 +106,7 @@ class ListSchedules(Query[SchedulePage]):
     limit: int = 50
     cursor: str | None = None  # The `next` cursor of the previous page.
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,14 +137,15 @@ def get(state: State, query: GetSchedule) -> ScheduleView | None:
 
 def list_page(state: State, query: ListSchedules) -> SchedulePage:
     """A page of the schedules. Its cursor is the name of the last schedule."""
-    found: list[ScheduleView] = []
-    for schedule in state.schedules.after((query.namespace, query.cursor or "")):
-        if schedule.namespace != query.namespace:
-            break
-        if len(found) == query.limit:
-            return SchedulePage(tuple(found), found[-1].name)
-        found.append(_view(state, schedule))
-    return SchedulePage(tuple(found), None)
+    sees, queue_of = query.sees, state.type_options.queue_of
+    later = state.schedules.after((query.namespace, query.cursor or ""))
+    schedules, following = page_of(
+        takewhile(lambda schedule: schedule.namespace == query.namespace, later),
+        query.limit,
+        key=lambda schedule: schedule.name,
+        is_wanted=lambda schedule: sees is None or sees(queue_of(schedule.definition.kind)),
+    )
+    return SchedulePage(tuple([_view(state, schedule) for schedule in schedules]), following)
 
 
 def count(state: State, _query: CountSchedules) -> ScheduleCounts:
@@ -187,6 +191,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
     return ScheduleView(
         name=schedule.name,
         definition=schedule.definition,
+        queue=state.type_options.queue_of(schedule.definition.kind),
         is_paused=schedule.is_paused,
         note=schedule.note,
         after_ms=schedule.after_ms,

@@ -10,7 +10,7 @@ cost one pointer per task in every index, and tasks would have to be moved betwe
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
@@ -106,11 +106,15 @@ class Listing:
                 task = tasks[place]
                 yield task.number, task if wanted.select((task,)) else None
 
-    def search(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
+    def search(
+        self, number: int, wanted: TaskFilter, sees: Callable[[str], bool] | None = None
+    ) -> Iterator[Look]:
         """Find the tasks with numbers below *number* that match, newest first.
 
         Each step either applies the simple filters to the rest of one page, or applies the slower
         `text` and `error` filters to one task. Do not change tasks during the iteration.
+
+        The tasks of queues that *sees* rejects are not compared with the filters.
         """
         for page in self._order.before((number - 1 >> PAGE_BITS) + 1):
             start = page.number << PAGE_BITS
@@ -118,7 +122,11 @@ class Listing:
                 yield Look(start, 1, None)
                 continue
             end = bisect_left(page.tasks, number, key=_number)
-            yield from _looks(reversed(wanted.select(page.tasks[:end])), wanted)
+            tasks = page.tasks[:end]
+            if sees is not None:
+                seen = dict.fromkeys(filter(sees, page.queues))
+                tasks = [task for task in tasks if task.kind.queue in seen]
+            yield from _looks(reversed(wanted.select(tasks)), wanted)
             yield Look(start, end, None, end * wanted.surcharge)
 
     def search_oldest_first(self, number: int, wanted: TaskFilter) -> Iterator[Look]:

@@ -196,14 +196,19 @@ async def test_a_registration_that_fails_after_its_options_has_an_unknown_outcom
     ],
 )
 async def test_a_record_that_is_deleted_at_once_was_still_created(cluster, what, body):  # noqa: F811
-    node = await one_node(cluster)
+    disk = SlowDisk()
+    node = await one_node(cluster, disk)
     async with served(node) as (url, _):
         connection = await Connection.open(url)
 
-        # Both calls are sent in one message, so they are applied in one log entry.
-        put, deleted = await asyncio.gather(
-            connection.ask(what[0], {"name": "a", **body}), connection.ask(what[1], {"name": "a"})
-        )
+        # Both changes wait behind another write, so they are synced and applied together.
+        with disk.stalled():
+            calls = []
+            for name, members in (("pause_queue", {}), (what[0], body), (what[1], {})):
+                calls.append(connection.ask(name, {"name": "a", **members}))
+                for _ in range(2):  # An invalid call is answered after the one before is proposed.
+                    await connection.ask(what[0], {"name": "a", "unknown": 1})
+        _, put, deleted = await asyncio.gather(*calls)
         await connection.close()
 
     assert (put.status, put.value["name"], deleted.status) == (201, "a", 200)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine import queries, views
+from quorate.cluster.state_machine import paging, queries
 from quorate.cluster.state_machine.commands import Cancel, Refusal, Retry
 from quorate.cluster.state_machine.queries import ListDead
 from quorate.cluster.state_machine.queue_commands import Removed, RemoveDead
@@ -86,7 +86,7 @@ def test_a_cursor_whose_task_is_gone_is_still_good(driver):
 
 
 def test_a_call_looks_at_so_many_and_says_where_to_go_on(driver, monkeypatch):
-    monkeypatch.setattr(views, "EXAMINED_MAX", 3)
+    monkeypatch.setattr(paging, "EXAMINED_MAX", 3)
     die(driver, *"abc", type="x")
     die(driver, *"de", type="y")
 
@@ -125,4 +125,4 @@ def test_what_has_not_failed_is_not_removed(driver, has_worker):
 
 
 def test_there_is_one_bound_for_what_a_call_looks_at():
-    assert views.EXAMINED_MAX == queries.EXAMINED_MAX
+    assert paging.EXAMINED_MAX == queries.EXAMINED_MAX
