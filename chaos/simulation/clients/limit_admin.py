@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.flow_control.records import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
 
 
 class LimitAdmin(Client):
@@ -29,7 +30,7 @@ class LimitAdmin(Client):
         while True:
             await self.rest(5 * self.pause_seconds)
             name, queue = self.dice.choice(LIMITS), self.dice.choice(QUEUES)
-            commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue())
+            commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
             await self._send(self.dice.choice((*commands * 4, DeleteLimit(name))))
 
     async def _send(self, command: Command[Any]) -> None:
@@ -38,14 +39,15 @@ class LimitAdmin(Client):
     def _limit(self) -> LimitSettings:
         return LimitSettings(self.dice.choice((2, 3, None)), self._rate(), self.dice.random() < 0.3)
 
-    def _queue(self) -> QueueSettings:
+    def _queue(self, name: str) -> QueueSettings:
         roll = self.dice
         if roll.random() < 0.5:
             return NO_SETTINGS
         return QueueSettings(
             max_concurrency=roll.choice((None, 1, 4)),
             rate=self._rate(),
-            max_length=roll.choice((None, 200)),
+            # The writes that test each node after the last fault go to the default queue.
+            max_length=None if name == DEFAULT_QUEUE else roll.choice((None, 200)),
             weight=roll.choice((1, 3)),
             tenant_concurrency=roll.choice((None, 1, 2)),
             tenant_weights=roll.choice(((), ((TENANTS[1] or "", 2),))),
