@@ -59,6 +59,8 @@ from quorate.cluster.state_machine.waiting import waiting
 
 _NO_RUN = Run()  # The default values for a task that has no `Run` record.
 
+_TYPES_A_LOOK = 50  # Listing this many types of a worker costs about as much as one lease.
+
 
 def get_task(state: State, query: GetTask) -> TaskView | None:
     """The task, if it exists."""
@@ -79,7 +81,8 @@ def list_workers(state: State, query: ListWorkers) -> WorkerPage:
         query.limit,
         key=lambda worker: worker.number,
         is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
-        work=lambda worker: len(worker.leases),  # The page lists the worker's tasks.
+        # The page lists the worker's tasks and types.
+        work=lambda worker: len(worker.leases) + len(worker.types) // _TYPES_A_LOOK,
     )
     return WorkerPage(tuple([_worker(state, worker) for worker in workers]), following)
 

@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.queries import (
     CountTasks,
     ListFailures,
     ListTasks,
+    ListWorkers,
 )
 from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
@@ -108,3 +109,13 @@ def test_a_worker_gets_no_task_of_other_types_however_many_it_has(driver):
     driver.worker(types=TYPES)
 
     assert driver.held() == []
+
+
+def test_a_page_has_fewer_workers_if_they_have_many_types(driver):
+    types = tuple(ids(100_000))
+    for worker_id in ids(4):
+        driver.register(worker_id, types=types)
+
+    page = driver.machine.answer(ListWorkers())
+
+    assert (len(page.workers), page.next is None) == (3, False)
