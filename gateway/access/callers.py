@@ -58,9 +58,17 @@ class Caller(NamedTuple):
         """
         if self.queues is None or (queue is not None and self.may_use(queue)):
             return
-        valid = f"the token {self.name} is valid for these queues only: {', '.join(self.queues)}"
         wrong = "name one of them in `queue`" if queue is None else f"not for {queue}"
-        raise Problem("forbidden", f"{valid}; {wrong}{advice}")
+        raise self._forbidden(f"{wrong}{advice}")
+
+    def check_hidden(self, queue: str, what: str) -> None:
+        """Like `check_queue`, for a queue that the caller has not named. *what* describes it.
+
+        Raises:
+            Problem: 403, without the name of the queue.
+        """
+        if not self.may_use(queue):
+            raise self._forbidden(f"not for {what}")
 
     def check_all_queues(self) -> None:
         """Refuse a caller whose token is not valid for all queues.
@@ -74,6 +82,11 @@ class Caller(NamedTuple):
                 f"the token {self.name} is valid for some queues only, but this request "
                 "concerns all queues",
             )
+
+    def _forbidden(self, wrong: str) -> Problem:
+        queues = ", ".join(self.queues or ())
+        valid = f"the token {self.name} is valid for these queues only: {queues}"
+        return Problem("forbidden", f"{valid}; {wrong}")
 
 
 @lru_cache(maxsize=TOKENS_MAX)

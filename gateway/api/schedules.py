@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
@@ -63,9 +63,11 @@ async def put(call: Call) -> Reply:
     request = await call.parse(
         lambda body: schedules.put(body.value, name, defaults, body.written_in), is_slow=True
     )
+    command = cast("PutSchedule", await call.service.allowed(request.command))
     reading = FRESH if request.is_dry_run else STALE
     known = (await call.service.read(GetSchedule(name), reading)).value
-    command = request.command if known is None else _in_known_encoding(request.command, known)
+    if known is not None:
+        command = _in_known_encoding(command, known)
     if request.is_dry_run:
         is_same_definition = known is not None and known.definition == command.definition
         change = "created" if known is None else "none" if is_same_definition else "updated"

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from quorate.cluster.errors import QuorateError
@@ -153,6 +153,21 @@ class Service:
         if self.rules < needed:
             raise upgrade_pending(what)
 
+    async def allowed(self, command: Command[R]) -> Command[R]:
+        """Return *command* as `propose` would commit it for a token with some queues only.
+
+        Raises:
+            Problem: the caller's token does not allow the command.
+            QuorateError: as `Replica.read`.
+        """
+        while (caller := renewed_caller()) is not None and caller.is_limited:
+            if scopes.needs_fresh_state(command):
+                await self._answer(Span(), FRESH)
+            allowed = await scopes.allowed(self.replica, caller, command)
+            if renewed_caller() == caller:  # The token may change while the check waits.
+                return allowed
+        return command
+
     async def propose(self, command: Command[R | Refused]) -> Committed[R]:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
@@ -161,11 +176,9 @@ class Service:
                 For a refusal, the problem has the refusal's code.
             QuorateError: as `Replica.propose`.
         """
-        checked = None
-        while (caller := renewed_caller()) != checked:  # The token may change during the check.
-            if caller is not None and caller.is_limited:
-                await scopes.check_command(self.replica, caller, command)
-            checked = caller
+        caller = renewed_caller()
+        if caller is not None and caller.is_limited:
+            command = await self.allowed(command)
         if caller is not None:
             command = signed(command, caller, rules=self.rules)
         started = self.now()
@@ -228,9 +241,7 @@ class Service:
     async def _read(self, caller: Caller | None, query: Query[A], reading: Reading) -> Answered[A]:
         if caller is None or not caller.is_limited:
             return await self._answer(query, reading)
-        await scopes.check_query(self.replica, caller, query)
-        answered = await self._answer(query, reading)
-        return replace(answered, value=scopes.shown(caller, query, answered.value))
+        return await scopes.answer(self.replica, caller, query, reading, self._answer)
 
     def _answer(self, query: Query[A], reading: Reading) -> Awaitable[Answered[A]]:
         return self.replica.read(

@@ -1,0 +1,84 @@
+"""Lists and counts for callers whose token is valid for some queues only.
+
+Hidden records are left out before a page is cut, so that neither its cursor nor its length tells
+of them. The state machine skips only so many records in one step; this module takes further steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.queries import (
+    Counts,
+    ListDead,
+    ListQueues,
+    ListWorkers,
+    Query,
+    Sees,
+    Span,
+)
+from quorate.cluster.state_machine.schedules.queries import ListSchedules
+from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE, Reading
+
+Read = Callable[[Query[Any], Reading], Awaitable[Answered[Any]]]
+Listing = ListQueues | ListWorkers | ListSchedules | ListDead  # Their pages begin with the records.
+
+
+async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered[Any]:
+    """A page that is empty only if it is the last, and has a cursor only if records follow."""
+    answered = await _first_found(read, query, reading)
+    page = answered.value
+    if page.next is None:
+        return answered
+    following = replace(query, cursor=page.next, limit=1)
+    more = await _first_found(read, following, Reading(Consistency.STALE, answered.index))
+    return answered if more.value[0] else replace(answered, value=page._replace(next=None))
+
+
+async def visible_counts(read: Read, sees: Sees, reading: Reading) -> Answered[Counts]:
+    """The counts of the visible queues and workers. Queues do not count removed tasks."""
+    begun = await read(Span(), reading)
+    tasks = Counter(dict.fromkeys(TaskStatus, 0))
+    async for queue in _all(read, ListQueues(LIST_LIMIT_MAX, sees=sees)):
+        tasks.update(dict(queue.by_status))
+    active = blocked = 0
+    async for worker in _all(read, ListWorkers(LIST_LIMIT_MAX, sees=sees)):
+        if worker.status is WorkerStatus.ACTIVE:
+            active += 1
+            blocked += worker.blocked_slots
+    counts = Counts(
+        by_status=tuple(tasks.items()),
+        completed_ever=tasks[TaskStatus.COMPLETED],
+        workers_active=active,
+        submitted_ever=tasks.total(),
+        slots_blocked=blocked,
+    )
+    return replace(begun, value=counts)
+
+
+async def _all(read: Read, query: Listing) -> AsyncIterator[Any]:
+    """The records of all pages."""
+    while True:
+        page = (await read(query, STALE)).value
+        for record in page[0]:
+            yield record
+        if page.next is None:
+            return
+        await asyncio.sleep(0)  # Let the node do other work between two pages.
+        query = replace(query, cursor=page.next)
+
+
+async def _first_found(read: Read, query: Listing, reading: Reading) -> Answered[Any]:
+    """Skip the empty pages, whose cursors name hidden records."""
+    answered = await read(query, reading)
+    while not answered.value[0] and answered.value.next is not None:
+        await asyncio.sleep(0)  # Let the node do other work between two steps.
+        query = replace(query, cursor=answered.value.next)
+        answered = await read(query, Reading(Consistency.STALE, answered.index))
+    return answered
