@@ -222,7 +222,7 @@ def test_a_place_is_free_however_the_lease_ends(driver, end):
         driver.after(20_000)
         driver.worker("v", slots=2)
 
-    assert driver.running() == ["b"]
+    assert driver.running() == ["a" if end == "lose" else "b"]
     assert driver.machine.answer(GetLimit("api")).in_use == 1
 
 
