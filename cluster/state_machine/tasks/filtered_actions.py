@@ -22,6 +22,10 @@ from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
+# From this state machine version on, an entry spends no more on searches for a text, an error or
+# metadata than one query does (`EXAMINED_MAX`).
+SHORT_SEARCHES_FROM = 4
+_SEARCH_FACTOR = 10
 
 
 class Action(NamedTuple):
@@ -44,11 +48,14 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     changes_max = min(CHANGES_A_STEP_MAX, state.units_left)
     found: list[Task] = []
     examined = 0
+    is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
+        wanted.text is not None or wanted.error is not None or bool(wanted.meta)
+    )
     listing = state.space(operation.namespace).listing
     search = listing.search_oldest_first if action.is_oldest_first else listing.search
     for look in search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms)):
         operation.cursor = look.cursor
-        examined += look.examined
+        examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
         if look.task is not None and is_meant(action, look.task, operation.end):
             found.append(look.task)
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:

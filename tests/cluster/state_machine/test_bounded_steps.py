@@ -3,14 +3,16 @@
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.commands import Complete, Offer, Submit
+from quorate.cluster.state_machine.commands import Complete, Offer, RaiseVersion, Submit
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.queries import (
     CountTasks,
+    GetOperation,
     ListFailures,
     ListTasks,
     ListWorkers,
 )
+from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from tests.steps import counting_steps
@@ -49,6 +51,18 @@ def test_a_step_unpacks_few_large_payloads(driver, text, examined):
     page = driver.machine.answer(ListTasks(TaskFilter(text=text), 50))
 
     assert 31 - (page.next or 1) == examined
+
+
+@pytest.mark.parametrize(("version", "is_finished"), [(3, True), (4, False)])
+def test_an_entry_of_a_bulk_action_unpacks_few_large_payloads(driver, version, is_finished):
+    driver.do(RaiseVersion(version))
+    driver.submit(*ids(30), **NUMBERS)
+
+    driver.do(ActOnTasks("o", DELETE, TaskFilter(text="0")))
+
+    operation = driver.machine.answer(GetOperation("o"))
+    assert operation.is_finished is is_finished
+    assert operation.done == (30 if is_finished else 4)
 
 
 def test_a_filter_with_many_pairs_passes_once_over_the_metadata():
