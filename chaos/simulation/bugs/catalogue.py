@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from quorate.chaos.simulation.bugs import (
     flow_control,
     hosts,
+    late_damage,
     lost_workers,
     queues,
     raft,
@@ -19,6 +20,7 @@ from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 SOURCES = (  # Importing these modules fills the catalogue.
     flow_control,
     hosts,
+    late_damage,
     lost_workers,
     raft,
     replica,

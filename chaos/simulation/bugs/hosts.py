@@ -99,6 +99,49 @@ def _slowest_unawaited(stack: ExitStack) -> None:
 
 
 @planted(
+    "late-members-unawaited",
+    removes="a node with an older copy of its disk does not vote until every member has reported",
+    profile=_PROFILE,
+)
+def _late_members_unawaited(stack: ExitStack) -> None:
+    replace(stack, Recognizer, "_unheard", constant(()))
+
+
+@planted(
+    "older-copy-forgotten",
+    removes="a node remembers across restarts that its disk is an older copy",
+    profile=_PROFILE,
+)
+def _older_copy_forgotten(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def unpack(self: Memory, content: bytes) -> None:
+            original(self, content)
+            self.is_in_doubt = False
+
+        return unpack
+
+    replace(stack, Memory, "unpack", make)
+
+
+@planted(
+    "reported-logs-ignored",
+    removes="a node with an older copy of its disk votes as if it had the newest reported log",
+    profile=_PROFILE,
+)
+def _reported_logs_ignored(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def told(self: Recognizer, teller: str, end: Any, *rest: Any) -> None:
+            owed = self.memory.owed
+            original(self, teller, end, *rest)
+            own = [each.held.position for each in rest[1] if each.incarnation == self.incarnation]
+            self.memory.owe(min(self.memory.owed, max([owed, *own])))
+
+        return told
+
+    replace(stack, Recognizer, "told", make)
+
+
+@planted(
     "starts-uncounted",
     removes="a node notices if its disk is a copy from before its previous start",
     profile=_PROFILE,

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorate.chaos.simulation.invariants.raft import engine_of
+from quorate.chaos.simulation.faults.healthy_cluster import reserve
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.faults.fault import Argument
     from quorate.chaos.simulation.hosts.cluster import Cluster
+    from quorate.chaos.simulation.hosts.disk import Files
     from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 SETTLED_SECONDS = 3.0  # The pause between two disk-copy faults.
-# In `put_back_copy_and_restart`, the node *away* is stopped this long before the other nodes.
-LATE_SECONDS = 1.0
+RESTART_SECONDS = 0.1
+VERY_LATE_SECONDS = 7.5
 # If a node's copy is started while the original is running, the copy must exit within this time.
 COPY_SECONDS = 5.0
 
@@ -31,7 +32,14 @@ def put_back_copy(
     After *age* seconds, stop *restored* and replace its disk with the copy. After another
     *seconds*, start both nodes together. The other nodes keep running.
     """
-    _put_back(cluster, (str(away), str(restored)), float(age), float(seconds), is_total=False)
+    age, seconds = float(age), float(seconds)
+    if not reserve(cluster, seconds=age + seconds + SETTLED_SECONDS):
+        return
+    absent, node = cluster.named(str(away)), cluster.named(str(restored))
+    absent.kill("stopped until its peer is restored")
+    cluster.world.after(age, _put_back, cluster, node, node.host.disk.copy())
+    for each in (absent, node):
+        cluster.world.after(age + seconds, each.start)
 
 
 def put_back_copy_and_restart(
@@ -41,56 +49,41 @@ def put_back_copy_and_restart(
     age: Argument,
     seconds: Argument,
     lateness: Argument,
+    stays: Argument,
 ) -> None:
     """Like `put_back_copy`, but restart all nodes when the copy is restored.
 
-    The node *restored* also restarts once after its disk was copied. The other nodes can detect the
-    old copy by this restart: a killed node may forget how long its peers' logs were, but it
-    remembers how often its peers started. The node *away* stops only shortly before the other
-    nodes, so they may forget the entries that *away* missed. *away* and *restored* start first, and
-    the other nodes start *lateness* seconds later.
+    The copy is made during a short restart of the node *restored*, and the node *away* stops
+    *stays* seconds later. If *away* has seen that restart, it can tell that the copy is old.
+    *away* and *restored* start first, and the other nodes start *lateness* seconds later. If they
+    are very late, *restored* restarts once more meanwhile.
     """
-    names = str(away), str(restored)
-    _put_back(cluster, names, float(age), float(seconds), is_total=True, lateness=float(lateness))
-
-
-def _put_back(
-    cluster: Cluster,
-    names: tuple[str, str],
-    age: float,
-    seconds: float,
-    *,
-    is_total: bool,
-    lateness: float = 0.0,
-) -> None:
-    if not _is_all_well(cluster, for_seconds=age + seconds + lateness + SETTLED_SECONDS):
+    age, seconds, lateness = float(age), float(seconds), float(lateness)
+    if not reserve(cluster, seconds=age + seconds + lateness + SETTLED_SECONDS):
         return
-    away, restored = (cluster.named(name) for name in names)
+    absent, node = cluster.named(str(away)), cluster.named(str(restored))
     after = cluster.world.after
-    copy = restored.host.disk.copy()
+    node.kill()
+    after(RESTART_SECONDS, node.start)
+    after(float(stays), absent.kill, "stopped until its peer is restored")
+    after(age, _put_back, cluster, node, node.host.disk.copy())
+    for each in cluster.nodes:
+        after(age, each.kill)
+        after(age + seconds + (0.0 if each in (absent, node) else lateness), each.start)
+    if lateness > VERY_LATE_SECONDS:
+        after(age + seconds + 1.0, node.kill)
+        after(age + seconds + 1.0 + RESTART_SECONDS, node.start)
+
+
+def _put_back(cluster: Cluster, node: SimulatedNode, copy: Files) -> None:
+    node.kill("its disk is restored from an older copy")
+    node.host.disk.put_back(copy)
     cluster.judge.happened["disks put back"] += 1
-    after(
-        max(0.0, age - LATE_SECONDS) if is_total else 0.0,
-        away.kill,
-        "stopped until its peer is restored",
-    )
-    if is_total:
-        after(0.3, restored.kill)
-        after(0.4, restored.start)
-
-    def put_back() -> None:
-        for node in cluster.nodes if is_total else [restored]:
-            node.kill("its disk is restored from an older copy" if node is restored else "kill")
-        restored.host.disk.put_back(copy)
-
-    after(age, put_back)
-    for node in cluster.nodes:
-        after(age + seconds + (0.0 if node in (away, restored) else lateness), node.start)
 
 
 def start_copy(cluster: Cluster, name: Argument) -> None:
     """Copy a running node's data directory to another host, and start a node from the copy."""
-    if not _is_all_well(cluster, for_seconds=COPY_SECONDS + SETTLED_SECONDS):
+    if not reserve(cluster, seconds=COPY_SECONDS + SETTLED_SECONDS):
         return
     original = cluster.named(str(name))
     cluster.judge.happened["copies started"] += 1
@@ -108,17 +101,3 @@ def _check_stopped(cluster: Cluster, copy: SimulatedNode) -> None:
             "a node must exit if it starts from a copy of a running node's disk",
             f"{copy.name} still runs",
         )
-
-
-def _is_all_well(cluster: Cluster, *, for_seconds: float) -> bool:
-    """Return whether a disk-copy fault may start now.
-
-    If so, block other disk-copy faults for the next *for_seconds*.
-    """
-    now = cluster.world.now
-    engines = [engine_of(node) for node in cluster.nodes]
-    is_well = all(engine is not None and engine.is_formed for engine in engines)
-    if now < cluster.is_busy_until or not is_well or not cluster.judge.ledger:
-        return False
-    cluster.is_busy_until = now + for_seconds
-    return True

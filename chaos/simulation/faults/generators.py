@@ -181,6 +181,15 @@ def damage(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
         yield Fault(at + a_while(roll, 2.0), "start_all")
 
 
+def damage_running(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    """Damage the last node's disk while the node runs, and perhaps crash it during the repair."""
+    if len(names) > 1:
+        yield Fault(at, "flip_bit", (names[-1],))
+        if roll.random() < 0.3:
+            point = roll.choice(("log.after_segment_created", "log.after_segment_removed"))
+            yield Fault(at, "crash", (names[-1], point, 1, a_while(roll, 2.0), "cut_power"))
+
+
 def crash(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """Kill nodes, or cut their power, when they reach randomly chosen crash points."""
     for _ in range(roll.randint(1, 3)):
@@ -220,7 +229,7 @@ def change_leader(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 # A membership change can finish only if the disks of all other members are intact. So a plan has
 # either membership changes or lost disks, never both.
 CHANGES = (add, remove, replace)
-LOSSES = (wipe, damage)
+LOSSES = (wipe, damage, damage_running)
 
 GENERATORS: tuple[FaultGenerator, ...] = (
     kill,
@@ -248,6 +257,7 @@ GENERATORS: tuple[FaultGenerator, ...] = (
     cut_clients,
     wipe,
     damage,
+    damage_running,
     crash,
     crash_while_forming,
     add,

@@ -12,7 +12,9 @@ from quorate.chaos.simulation.faults.disk_copies import (
     put_back_copy_and_restart,
     start_copy,
 )
+from quorate.chaos.simulation.faults.distant_follower import return_from_afar
 from quorate.chaos.simulation.faults.fault import Argument
+from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
 from quorate.chaos.simulation.hosts.network import Link
 
 if TYPE_CHECKING:
@@ -130,7 +132,7 @@ def refuse(cluster: Cluster, name: Argument) -> None:
 
 
 def slow_link(cluster: Cluster, name: Argument, low: Argument, high: Argument) -> None:
-    _change_links(cluster, str(name), Link((float(low), float(high))))
+    cluster.change_links(cluster.named(str(name)), Link((float(low), float(high))))
 
 
 def slow_way(
@@ -142,15 +144,9 @@ def slow_way(
 
 
 def throttle(cluster: Cluster, name: Argument, bytes_per_second: Argument) -> None:
-    _change_links(cluster, str(name), Link(cluster.plan.latency, float(bytes_per_second)))
-
-
-def _change_links(cluster: Cluster, name: str, link: Link) -> None:
-    node = cluster.named(name)
-    others = cluster.others(node)
-    directions = [*product([node.name], others), *product(others, [node.name])]
-    cluster.network.unusual.update(dict.fromkeys(directions, link))
-    cluster.judge.calm.disturb_pairs(directions)
+    cluster.change_links(
+        cluster.named(str(name)), Link(cluster.plan.latency, float(bytes_per_second))
+    )
 
 
 def cut_clients(cluster: Cluster, name: Argument) -> None:
@@ -262,5 +258,6 @@ KINDS: dict[str, Callable[..., None]] = {
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
+        damage_then_replace, damage_then_restart, return_from_afar,
     )
 }  # fmt: skip

@@ -274,10 +274,30 @@ def put_back(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     """One node is restored from an older copy, and starts together with a node that was down."""
     away, restored = roll.sample(names, 2)
     how = away, restored, roll.uniform(2.5, 5.0), roll.uniform(0.1, 2.5)
-    if roll.random() < 2 / 3:
+    kind = roll.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
+    if kind == "others run":
         yield Fault(at, "put_back_copy", how)
+    elif kind == "only they know":
+        # Nobody can detect the copy before they return, so they must be back within the timeout.
+        yield Fault(at, "put_back_copy_and_restart", (*how, roll.uniform(0.0, 4.0), 0.0))
     else:
-        yield Fault(at, "put_back_copy_and_restart", (*how, roll.uniform(0.0, 4.0)))
+        stays = roll.choice((0.3, how[2] - 1.0, how[2] - 0.3))
+        yield Fault(at, "put_back_copy_and_restart", (*how, roll.uniform(4.0, 11.0), stays))
+
+
+def damage_late(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    """A running node's files are damaged. Then a follower needs them, or the node itself does."""
+    bits = roll.choice((1, 3, 10))
+    if roll.random() < 0.5:
+        yield Fault(at, "damage_then_replace", (bits,))
+    else:
+        yield Fault(at, "damage_then_restart", (roll.choice((LEADER, *names)), bits))
+
+
+# *names* is not needed, because the fault chooses a follower.
+def return_from_afar(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001
+    """A follower catches up over a slow link, once the state has grown to some megabytes."""
+    yield Fault(max(at, 7.0), "return_from_afar", (roll.choice((0.1, 0.25, 0.4)),))
 
 
 def start_copy(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:

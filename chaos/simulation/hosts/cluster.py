@@ -6,7 +6,7 @@ This module checks nothing: the checks are in the package `invariants`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import count
+from itertools import count, product
 
 from quorate.chaos.simulation.clients.cluster_admin import Operator
 from quorate.chaos.simulation.faults import injector
@@ -47,7 +47,7 @@ class Cluster:
         # For each kind of fault, the (source, target) links that it blocks.
         self._cuts: dict[str, set[Direction]] = {}
         self._is_healed = False
-        # No new disk-copy fault (`disk_copies.py`) may start before this time.
+        # No fault that needs a healthy cluster (`healthy_cluster.py`) may start before this time.
         self.is_busy_until = 0.0
 
     def _host(self, name: str) -> NodeHost:
@@ -180,6 +180,13 @@ class Cluster:
         healed = self._cuts.pop(kind, set()).difference(*self._cuts.values())
         self.judge.calm.disturb_pairs(sorted(healed))
         self.network.heal(healed)
+
+    def change_links(self, node: SimulatedNode, link: Link) -> None:
+        """Set the network conditions between *node* and all other nodes, in both directions."""
+        others = self.others(node)
+        directions = [*product([node.name], others), *product(others, [node.name])]
+        self.network.unusual.update(dict.fromkeys(directions, link))
+        self.judge.calm.disturb_pairs(directions)
 
     @property
     def cut_kinds(self) -> list[str]:

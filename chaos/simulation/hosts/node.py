@@ -23,6 +23,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
 
 RAFT_PORT = 7000
+SCRUB_SECONDS = 5.0
 EXIT_SECONDS = 0.01  # Time between the failure of a replica and the exit of its process.
 
 Operation = Callable[[Replica], Awaitable[Any]]
@@ -129,6 +130,7 @@ class SimulatedNode:
             segment_bytes=segment_bytes,
             snapshot_bytes=snapshot_bytes,
             tail_entries=tail_entries,
+            scrub_seconds=SCRUB_SECONDS,
         )
         self._calls: dict[int, Callable[[], None]] = {}
         self._call_count = 0

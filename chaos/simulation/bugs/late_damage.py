@@ -1,0 +1,69 @@
+"""Planted bugs in the repair of damaged files, and in the way that followers catch up."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from typing import Any
+
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.raft.engine import Engine
+from quorate.cluster.raft.log import Log
+from quorate.cluster.snapshots import sender
+from quorate.cluster.snapshots.compaction import Snapshots
+from quorate.cluster.snapshots.scrubber import Scrubber
+
+_PROFILE = "late-damage"
+
+
+@planted(
+    "damaged-log-stops",
+    removes="a leader that cannot read its log sends a snapshot",
+    profile=_PROFILE,
+)
+def _damaged_log_stops(stack: ExitStack) -> None:
+    def log_damaged(self: Driver) -> None:
+        self.fail(StorageDamaged("the log is damaged"))
+
+    replace(stack, Driver, "log_damaged", lambda _original: log_damaged)
+
+
+@planted("damaged-snapshot-kept", removes="a damaged snapshot is replaced", profile=_PROFILE)
+def _damaged_snapshot_kept(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def newest_index(self: Snapshots) -> int:
+            self._damaged = None
+            return int(original(self))
+
+        return newest_index
+
+    replace(stack, Snapshots, "_newest_index", make)
+
+
+@planted("files-never-read", removes="a running node checks its files", profile=_PROFILE)
+def _files_never_read(stack: ExitStack) -> None:
+    replace(stack, Scrubber, "look", constant(None))
+
+
+@planted("damaged-segment-kept", removes="a repair removes all older segments", profile=_PROFILE)
+def _damaged_segment_kept(stack: ExitStack) -> None:
+    replace(stack, Log, "supersede", constant(None))
+
+
+@planted(
+    "log-cut-under-follower",
+    removes="a leader keeps the log for a follower that catches up from a snapshot",
+    profile="distant-follower",
+)
+def _log_cut_under_follower(stack: ExitStack) -> None:
+    replace(stack, Engine, "snapshot_begun", constant(None))
+
+
+@planted(
+    "four-frames-in-flight",
+    removes="a snapshot transfer is limited by bytes in flight, not by frames",
+    profile="distant-follower",
+)
+def _four_frames_in_flight(stack: ExitStack) -> None:
+    replace(stack, sender, "FLIGHT_BYTES", lambda _original: 0)

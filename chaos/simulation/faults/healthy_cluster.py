@@ -1,0 +1,21 @@
+"""The guard for faults that check their own outcome, and so need a cluster without other faults."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from quorate.chaos.simulation.invariants.raft import engine_of
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.cluster import Cluster
+
+
+def reserve(cluster: Cluster, *, seconds: float) -> bool:
+    """Return whether such a fault may start now. If so, no other one may start for *seconds*."""
+    now = cluster.world.now
+    engines = [engine_of(node) for node in cluster.nodes]
+    is_well = all(each is not None and each.is_formed and each.is_member for each in engines)
+    if now < cluster.is_busy_until or not is_well or not cluster.judge.ledger:
+        return False
+    cluster.is_busy_until = now + seconds
+    return True
