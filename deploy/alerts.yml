@@ -27,6 +27,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind"
+      - alert: QuorateNodeDoesNotVote
+        expr: quorate_awaited_members > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has an older copy of its data, and waits for another member"
+      - alert: QuorateTasksLost
+        expr: quorate_lost_backups > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has saved tasks that the cluster has lost"
+      - alert: QuorateDiskDamaged
+        expr: increase(quorate_damaged_files_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged file"
       - alert: QuorateClockWrong
         expr: abs(quorate_clock_error_seconds) > 1
         for: 1m

@@ -119,13 +119,12 @@ class Driver:
         self._learners: dict[str, str] = {}
         self._is_new = not log.last_index
         self._last_seen: dict[str, Seen] = {}  # Only for peers that are not connected now.
-        process = memory.tokens[-1]
         self.mesh = Mesh(
             greeting=greeting,
             bind=bind,
             receiver=self,
             security=security,
-            nonce=lambda: f"{process}:{nonce()}",
+            nonce=lambda: f"{memory.tokens[-1]}:{nonce()}",
             wall_ms=wall_ms,
             silence_seconds=timing.silence,
         )

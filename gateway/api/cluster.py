@@ -59,6 +59,8 @@ TO = Field(
 )
 MEMBER = Shape("NewMember", NODE_ID, RAFT, WAIT)
 LEADER = Shape("NewLeader", TO)
+MISSING_ID = Field("id", field_types.name(), "The id of the missing member.", is_required=True)
+MISSING = Shape("MissingMember", MISSING_ID)
 
 
 def _done(call: Call) -> Reply:
@@ -111,6 +113,15 @@ async def upgrade(call: Call) -> Reply:
     await call.parse(lambda body: requests.nothing(body.value), empty={})
     await call.service.replica.upgrade()
     await call.service.note_change("rules upgraded")
+    return _done(call)
+
+
+async def continue_without(call: Call) -> Reply:
+    """`POST /cluster/continue-without`: stop waiting for a member. This needs no leader."""
+    queries.nothing(call.query)
+    members = await call.parse(lambda body: MISSING.read(body.value))
+    members.close()
+    call.service.replica.continue_without(members[MISSING_ID])
     return _done(call)
 
 

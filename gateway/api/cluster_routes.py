@@ -103,6 +103,17 @@ CLUSTER_ROUTES: tuple[Route, ...] = (
         roles=(Role.ADMIN,),
     ),
     Route(
+        *("continue_without", "POST", "/cluster/continue-without", cluster.continue_without),
+        Told(
+            "Let nodes whose disks are older copies vote without a member that is gone for good. "
+            "Tasks that only this member has are lost.",
+            response_schemas.SUCCESS,
+            body=cluster.MISSING,
+            problems=("member_unknown", "change_refused"),
+        ),
+        roles=(Role.ADMIN,),
+    ),
+    Route(
         *("access", "GET", "/access", access.show),
         Told("Get the name and permissions of the caller's token.", cluster_responses.ACCESS),
         roles=ALL,

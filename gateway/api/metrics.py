@@ -21,7 +21,7 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from quorate.cluster.histogram import Distribution
-from quorate.cluster.replication.status import ClusterStatus, Role
+from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView, ListLimits
 from quorate.cluster.state_machine.queries import Count, ListDurations, ListQueues, QueueView
 from quorate.cluster.state_machine.schedules.queries import CountSchedules, ScheduleCounts
@@ -114,11 +114,19 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
             service.backups.interval_seconds,
         )
     yield from _member_metrics(status)
+    yield from _disk_fault_metrics(status, usage)
     yield _histogram(
         "log_sync_duration_seconds",
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
+
+
+def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
+    awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
+    yield _gauge("awaited_members", "Members without which this node does not vote.", awaited)
+    yield _gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
+    yield _counter("damaged_files", "Damaged files that this node has found.", usage.damaged_files)
 
 
 def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:

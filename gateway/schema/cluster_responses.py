@@ -62,6 +62,7 @@ CLUSTER = Answer(
                 match_index=or_null(COUNT),
                 last_contact=or_null(SECONDS),
                 reachable=BOOLEAN,
+                waits_for=list_of(TEXT),
             )
         ),
         quorum=BOOLEAN,
@@ -76,6 +77,8 @@ CLUSTER = Answer(
         unfinished_bytes=COUNT,
         unfinished_bytes_max=or_null(COUNT),
         disk_bytes=COUNT,
+        damaged_files=COUNT,
+        lost_backups=COUNT,
         sync_seconds=or_null(SECONDS),
         uptime_seconds=SECONDS,
     ),

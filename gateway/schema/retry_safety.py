@@ -48,7 +48,7 @@ _NAMED = frozenset(
     {
         *("cancel", "complete", "fail", "release", "progress", "pause_queue", "resume_queue"),
         *("put_schedule", "pause_schedule", "resume_schedule", "set_queue", "set_limit"),
-        *("lease", "heartbeat", "leave", "drain", "upgrade_cluster"),
+        *("lease", "heartbeat", "leave", "drain", "upgrade_cluster", "continue_without"),
     }
 )
 _RETRIES = {

@@ -238,6 +238,8 @@ def cluster(status: ClusterStatus, usage: Usage, syncs: Distribution) -> dict[st
         "unfinished_bytes": usage.unfinished_bytes,
         "unfinished_bytes_max": usage.unfinished_bytes_max,
         "disk_bytes": usage.log_bytes + usage.snapshot_bytes,
+        "damaged_files": usage.damaged_files,
+        "lost_backups": usage.lost_backups,
         "sync_seconds": syncs.percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }
@@ -291,6 +293,7 @@ def _member(member: MemberStatus) -> dict[str, object]:
         "match_index": member.match_index,
         "last_contact": _seconds(member.last_contact_seconds),
         "reachable": member.is_reachable,
+        "waits_for": list(member.waits_for),
     }
 
 

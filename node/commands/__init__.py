@@ -65,6 +65,7 @@ COMMANDS = {
     "keys": Home("events", "keys", "Count the stored records by kind"),
     "backup": Home("backup", "backup", "Save a copy of all data as a file"),
     "restore": Home("backup", "restore", "Make a node's data directory from a backup"),
+    "resubmit": Home("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
     "token": Home("access.token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
 }

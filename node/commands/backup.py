@@ -5,12 +5,17 @@ from __future__ import annotations
 import io
 import os
 import sys
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import BinaryIO
 
 import click
 
+from quorate.cluster import codec
 from quorate.cluster.host import RealHost
+from quorate.cluster.snapshots import copies
+from quorate.cluster.snapshots.file import contents, frames
+from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup, read_backup
 from quorate.cluster.snapshots.restore import restore as write_data
 from quorate.cluster.state_machine.queries import Count
@@ -24,19 +29,29 @@ from quorate.node.terminal import echo
 
 @click.command()
 @click.argument("file", type=click.Path(allow_dash=True, readable=False))
+@click.option(
+    "--data",
+    type=DIRECTORY,
+    help="Read the data directory of this stopped node, instead of asking the cluster.",
+)
 @client_options
-def backup(*, file: str, url: str, patience: float, wants_json: bool) -> int:
+def backup(*, file: str, data: Path | None, url: str, patience: float, wants_json: bool) -> int:
     """Save a consistent copy of all data as FILE, while the cluster runs.
 
     The copy contains everything that was acknowledged before the command. If FILE already exists,
     it is replaced only after the new copy is complete and verified. If FILE is -, the copy goes to
     standard output.
+
+    With --data, no node needs to run, and the copy contains everything that this node had received.
     """
     target = _target(file)
     is_piped = not isinstance(target, Path)
+    stored = None if data is None else read_directory(data)
 
     async def work(client: Client) -> int:
-        size = await client.backup(target)
+        size = await (client.backup(target) if stored is None else _save(stored, target))
+        if stored is not None and not wants_json:
+            echo(f"{data} has {_summary(stored)}", err=is_piped)
         said = f"{_name(target)}: {size:,} bytes"
         echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
         return 0
@@ -72,6 +87,15 @@ def restore(*, file: str, data: Path | None, is_check: bool) -> int:
             " this directory, and all other nodes with empty data directories"
         )
     return 0
+
+
+async def _save(stored: Backup, target: Path | BinaryIO) -> int:
+    async def parts() -> AsyncIterator[bytes]:
+        for part in frames(contents(stored.place, codec.dump_state_machine(stored.machine))):
+            yield part
+
+    async with copies.opened(target) as opened:
+        return await copies.save(parts(), opened)
 
 
 def _target(file: str) -> Path | BinaryIO:

@@ -117,6 +117,28 @@ def upgrade(*, url: str, patience: float, wants_json: bool) -> int:
     return with_client(url, patience, work)
 
 
+@cluster.command("continue-without", short_help="Stop waiting for a member that is gone for good.")
+@click.argument("node_id", metavar="ID")
+@client_options
+def continue_without(*, node_id: str, url: str, patience: float, wants_json: bool) -> int:
+    """Let nodes whose disks were restored from older copies vote without the member ID.
+
+    Such a node waits for every other member, because any of them may have the only copy of some
+    tasks. Those tasks are lost if you run this command. If the member returns later, it saves them.
+    """
+
+    async def work(client: Client) -> int:
+        members = (await client.cluster())["members"]
+        waiting = [each["id"] for each in members if node_id in each.get("waits_for", ())]
+        await client.call("continue_without", {"id": node_id})
+        said = f"no node waits for {node_id}"
+        if waiting:
+            said = f"{', '.join(waiting)} stopped waiting for {node_id}"
+        return await _changed(client, said, wants_json=wants_json)
+
+    return with_client(url, patience, work)
+
+
 cluster.add_command(roll)
 
 
@@ -138,3 +160,9 @@ def _show(view: Object, *, wants_json: bool) -> None:
         ("id", "role", "raft", "http", "reachable", "match_index", "last_contact"),
         least_first=("last_contact", "match_index", "raft", "http"),
     )
+    for member in view["members"]:
+        for other in member.get("waits_for", ()):
+            echo(
+                f"{member['id']} has an older copy of its data, and does not vote until {other} is "
+                f"back. If {other} is gone for good, run: quorate cluster continue-without {other}"
+            )

@@ -12,6 +12,9 @@ tests:
       - {series: 'quorate_commit_index{instance="a"}', values: "20000+100x90"}
       - {series: 'quorate_applied_index{instance="a"}', values: "19900+100x90"}
       - {series: 'quorate_clock_error_seconds{instance="a"}', values: "-0.4x90"}
+      - {series: 'quorate_awaited_members{instance="a"}', values: "0x90"}
+      - {series: 'quorate_lost_backups{instance="a"}', values: "0x90"}
+      - {series: 'quorate_damaged_files_total{instance="a"}', values: "1x90"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+6x90"}
       - {series: 'quorate_log_sync_duration_seconds_count{instance="a"}', values: "0+600x90"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "60x90"}
@@ -47,6 +50,9 @@ tests:
       - {series: 'quorate_applied_index{instance="a"}', values: "50000x30"}
       - {series: 'quorate_applied_index{instance="b"}', values: "100x30"}
       - {series: 'quorate_clock_error_seconds{instance="a"}', values: "-90x30"}
+      - {series: 'quorate_awaited_members{instance="a"}', values: "1x30"}
+      - {series: 'quorate_lost_backups{instance="a"}', values: "1x30"}
+      - {series: 'quorate_damaged_files_total{instance="a"}', values: "0x10 1x20"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+60x30"}
       - {series: 'quorate_log_sync_duration_seconds_count{instance="a"}', values: "0+600x30"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "80x30"}
@@ -84,6 +90,9 @@ tests:
           - {labels: '{alertname="QuorateNodeDown"}', value: 1}
           - {labels: '{alertname="QuorateManyElections"}', value: 1}
           - {labels: '{alertname="QuorateNodeBehind"}', value: 1}
+          - {labels: '{alertname="QuorateNodeDoesNotVote"}', value: 1}
+          - {labels: '{alertname="QuorateTasksLost"}', value: 1}
+          - {labels: '{alertname="QuorateDiskDamaged"}', value: 1}
           - {labels: '{alertname="QuorateClockWrong"}', value: 1}
           - {labels: '{alertname="QuorateDiskSlow"}', value: 1}
           - {labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1}

@@ -207,3 +207,15 @@ async def test_a_node_that_does_not_answer_is_listed_with_the_reason(
     errors = {node["id"]: node["error"] for node in answer["nodes"]}
     assert errors["node1"] is None
     assert errors["node2"] == errors["node3"] == "it has not connected since this node started"
+
+
+@pytest.mark.parametrize(
+    ("node_id", "status", "code"),
+    [("node9", 404, "member_unknown"), ("node1", 409, "change_refused")],
+)
+async def test_the_cluster_continues_only_without_a_member_that_is_missing(
+    http: aiohttp.ClientSession, node_id: str, status: int, code: str
+) -> None:
+    answer = await call(http, "POST", "/cluster/continue-without", json={"id": node_id})
+
+    assert (answer[0], answer[1]["code"]) == (status, code)
