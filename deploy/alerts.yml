@@ -57,6 +57,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync a write"
+      - alert: QuorateDiskTooSlow
+        expr: max_over_time(quorate_disk_too_slow[1m]) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is too slow for the node to serve requests"
+      - alert: QuorateLeaderDiskSlow
+        expr: increase(quorate_slow_disk_transfers_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} transferred the leadership because its disk is slow"
       - alert: QuorateMemoryNearlyFull
         expr: max(quorate_state_bytes / quorate_state_max_bytes) > 0.7
         for: 1m

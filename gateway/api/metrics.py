@@ -120,6 +120,16 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
+    yield _gauge(
+        "disk_too_slow",
+        "Whether this node is not ready because its disk is too slow.",
+        status.is_disk_too_slow,
+    )
+    yield CounterMetricFamily(
+        "quorate_slow_disk_transfers",
+        "Leadership transfers that this node began because its disk was slower than a majority's.",
+        value=status.slow_disk_transfers,
+    )
 
 
 def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:

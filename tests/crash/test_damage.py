@@ -14,7 +14,6 @@ import asyncio
 import os
 import re
 import shutil
-import signal
 import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -26,6 +25,7 @@ from tests.crash.conftest import Report, drawn, skip_out_loud
 from tests.crash.disks import SmallDisk, why_not
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
+from tests.crash.syncs import failing_sync
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -266,33 +266,6 @@ async def test_a_failed_sync_stops_the_node_at_once(
 def last_words(nodes: Nodes, name: str) -> list[str]:
     """The error with which a node stops."""
     return [line for who, line in nodes.log if who == name and "fatal error" in line]
-
-
-class failing_sync:  # noqa: N801 - used as a context manager
-    """Make the process's fdatasync call number *after*, counted from now, fail with EIO."""
-
-    def __init__(self, pid: int, *, after: int) -> None:
-        self._pid = pid
-        self._after = after
-
-    async def __aenter__(self) -> None:
-        if shutil.which("strace") is None:
-            skip_out_loud("strace is not installed")
-        self._strace = await asyncio.create_subprocess_exec(
-            *("strace", "-f", "-p", str(self._pid), "-o", os.devnull, "-e", "trace=fdatasync"),
-            *("-e", f"inject=fdatasync:error=EIO:when={self._after}"),
-            stderr=asyncio.subprocess.PIPE,
-        )
-        assert self._strace.stderr is not None
-        said = (await self._strace.stderr.readline()).decode()
-        if "attached" not in said:
-            await self._strace.wait()
-            skip_out_loud(f"strace cannot attach: {said.strip()}")
-
-    async def __aexit__(self, *_: object) -> None:
-        if self._strace.returncode is None:
-            self._strace.send_signal(signal.SIGTERM)
-        await self._strace.communicate()
 
 
 # Steps of the tests.

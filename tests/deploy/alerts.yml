@@ -17,6 +17,8 @@ tests:
       - {series: 'quorate_damaged_files_total{instance="a"}', values: "1x90"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+6x90"}
       - {series: 'quorate_log_sync_duration_seconds_count{instance="a"}', values: "0+600x90"}
+      - {series: 'quorate_disk_too_slow{instance="a"}', values: "0x90"}
+      - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0 1x89"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "60x90"}
       - {series: 'quorate_state_max_bytes{instance="a"}', values: "100x90"}
       - {series: 'quorate_problems_total{instance="a", code="overloaded"}', values: "5x90"}
@@ -55,6 +57,8 @@ tests:
       - {series: 'quorate_damaged_files_total{instance="a"}', values: "0x10 1x20"}
       - {series: 'quorate_log_sync_duration_seconds_sum{instance="a"}', values: "0+60x30"}
       - {series: 'quorate_log_sync_duration_seconds_count{instance="a"}', values: "0+600x30"}
+      - {series: 'quorate_disk_too_slow{instance="a"}', values: "1x30"}
+      - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0x20 1x9"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "80x30"}
       - {series: 'quorate_state_max_bytes{instance="a"}', values: "100x30"}
       - {series: 'quorate_state_bytes{instance="b"}', values: "80x30"}
@@ -95,6 +99,8 @@ tests:
           - {labels: '{alertname="QuorateDiskDamaged"}', value: 1}
           - {labels: '{alertname="QuorateClockWrong"}', value: 1}
           - {labels: '{alertname="QuorateDiskSlow"}', value: 1}
+          - {labels: '{alertname="QuorateDiskTooSlow"}', value: 1}
+          - {labels: '{alertname="QuorateLeaderDiskSlow"}', value: 1}
           - {labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1}
           - {labels: '{alertname="QuorateRequestsRefused"}', value: 1}
           - {labels: '{alertname="QuorateBackupOld"}', value: 1}

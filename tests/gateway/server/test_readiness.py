@@ -12,6 +12,7 @@ import aiohttp
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from quorate.cluster.raft import disk_speed
 from quorate.cluster.replica import Replica
 from quorate.gateway.server import readiness
 from tests.cluster.conftest import Cluster, SlowDisk, a_task
@@ -162,3 +163,25 @@ async def test_counters_never_go_back_when_a_node_restarts(tmp_path: Path) -> No
     assert replayed["quorate_events_total submitted"] == 0
     assert told["quorate_events_total submitted"] == 1
     assert told["quorate_tasks_submitted_total"] == 4
+
+
+async def test_a_leader_whose_disk_is_stuck_is_not_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(disk_speed, "STUCK_SECONDS", 0.2)
+    cluster, disk = Cluster(1, tmp_path, {}), SlowDisk()
+    replica = await cluster.start("node1", host=disk)
+
+    async with served(replica) as http:
+        await readyz(http, 200)
+        with disk.stalled():
+            proposal = asyncio.ensure_future(replica.propose(a_task()))
+            stuck = await readyz(http, 503)
+            metrics = await counters(http)
+        await proposal
+        await readyz(http, 200)
+    await cluster.stop("node1")
+
+    assert stuck == {"status": "not ready", "reason": "this node's disk is too slow"}
+    assert metrics["quorate_disk_too_slow"] == 1
+    assert metrics["quorate_slow_disk_transfers_total"] == 0
