@@ -33,7 +33,7 @@ STATE_MACHINE = (
         "flow_control.savings",
         "flow_control.shares",
     ),
-    *("flow_control.unique_tasks", "flow_control.usage"),
+    *("flow_control.overruns", "flow_control.unique_tasks", "flow_control.usage"),
     *("memory.quota", "memory.sizes"),
     *("scheduling.former_isolation", "scheduling.isolation"),
     *("scheduling.paused_queues", "scheduling.queues"),

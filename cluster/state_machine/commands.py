@@ -25,7 +25,11 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Refusal(StrEnum):
-    """Why a command was refused. A refused command gets a reply and changes no state."""
+    """Why a command was refused.
+
+    A refused command changes no state, except that the outcome of a run that has timed out shows
+    that the run is over (`flow_control/overruns.py`).
+    """
 
     TASK_UNKNOWN = "task_unknown"
     WORKER_UNKNOWN = "worker_unknown"  # The cluster knows no such worker: it must register.
@@ -179,6 +183,7 @@ class Heartbeat(Command[Renewed | Refused]):
     """Extend the session.
 
     Leases that the heartbeat does not list are revoked if they are older than a heartbeat interval.
+    If it lists a lease that has timed out, the run goes on and keeps its key and its limits.
     *blocked_slots* is the number of slots that cannot take tasks. A slot is blocked if its handler
     keeps running after it was told to stop, or if a handler blocks the whole worker.
     """

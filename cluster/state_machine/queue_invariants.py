@@ -24,14 +24,15 @@ def check(state: State) -> Iterator[str]:
 
 
 def _queues(namespace: str, space: Space) -> Iterator[str]:
-    """A queue exists if it has tasks or settings or is paused. Its counters match its tasks."""
+    """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
     queues = space.queues
     tasks: dict[str, list[Task]] = {}
     for task in space.listing:
         tasks.setdefault(task.kind.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
-    if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled])):
+    overrun = [queue.name for queue in queues.by_name.values() if queue.overruns]
+    if sorted(queues.by_name) != sorted(dict.fromkeys([*tasks, *paused, *settled, *overrun])):
         yield f"{namespace}: the queues differ from those that have tasks or settings or are paused"
     if queues.with_settings != len(settled):
         yield f"{namespace}: {queues.with_settings} queues counted with settings, which is wrong"

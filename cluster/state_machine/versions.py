@@ -37,6 +37,7 @@ Version 4:
 - Snapshots have format 3 (`snapshot/format.py`).
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
   and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
+- A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
 """
 
 from __future__ import annotations

@@ -26,8 +26,8 @@ _FOR_NOTHING = Waiting()
 def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
-    The reason is one of `paused`, `worker`, `key`, `limit:NAME`, `queue`, `tenant`, `rate`,
-    `free_worker` or `slot`.
+    The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
+    `rate`, `free_worker` or `slot`.
     """
     if task.status is not PENDING:
         return _FOR_NOTHING
@@ -44,11 +44,23 @@ def waiting(state: State, task: Task) -> Waiting:
         detail = f"no worker{tags} serves the type {kind.type} in the queue {kind.queue}"
         return Waiting("worker", detail)
     return (
-        _for_key(task)
+        _for_overrun(task)
+        or _for_key(task)
         or _for_gate(state, kind)
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
+
+
+def _for_overrun(task: Task) -> Waiting | None:
+    home, key = task.kind.home, key_of(task)
+    if key is not None and key in home.overrun_keys:
+        run = f"a run of task {home.overrun_keys[key]} has timed out"
+        return Waiting("key", f"{run}, and keeps the key {key!r} until its handler has stopped")
+    if task.id in home.overrun_tasks:
+        run = "the task's last run has timed out, but its handler has not stopped"
+        return Waiting("earlier_run", f"{run}; the schedule allows no overlap")
+    return None
 
 
 def _for_key(task: Task) -> Waiting | None:
@@ -74,7 +86,10 @@ def _for_gate(state: State, kind: SharedKind) -> Waiting | None:
         for gate, share in closed if what == "limit" else full:
             if gate.key[0] == what:
                 reason = f"limit:{gate.key[2]}" if what == "limit" else what
-                return Waiting(reason, _why_closed(gate, share, now_ms))
+                detail = _why_closed(gate, share, now_ms)
+                if state.flow.overruns.by_token and not gate.has_room(share):
+                    detail += "; runs that have timed out count until their handlers have stopped"
+                return Waiting(reason, detail)
     for gate, share in closed:
         return Waiting("rate", _why_closed(gate, share, now_ms))
     return None

@@ -158,7 +158,7 @@ function ofStuck(stuck, waiting) {
 	const seconds = waiting.find(({ name }) => name === queue)?.oldest_seconds;
 	if (!(seconds > LONG_SECONDS)) return null;
 	const text = `In the queue ${brief(queue, 40)}, tasks wait for up to ${duration(seconds)}: ${detail}.`;
-	if (reason === "key") return warn(text, { path: ["tasks", id] });
+	if (/^(key|earlier_run)$/.test(reason)) return warn(text, { path: ["tasks", id] });
 	if (/^(slot|free_worker)$/.test(reason))
 		return warn(`${text} Start more workers.`, { path: ["workers"] });
 	const path = /^limit:/.test(reason) ? ["limits"] : ["queues", queue];

@@ -49,7 +49,10 @@ _EXCEPTION = object_of(
 
 # The reasons why a pending task does not run. The reason can also be `limit:` followed by the name
 # of a limit.
-WAITING_FOR = ("paused", "worker", "key", "queue", "tenant", "rate", "free_worker", "slot")
+WAITING_FOR = (
+    *("paused", "worker", "key", "earlier_run"),
+    *("queue", "tenant", "rate", "free_worker", "slot"),
+)
 _TASK_MEMBERS: Mapping[str, Schema] = {
     "id": ID,
     "type": TEXT,

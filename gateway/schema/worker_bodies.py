@@ -104,7 +104,10 @@ HELD = Field(
 WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD)
 
 LEASE_TOKENS = Field(
-    "lease_tokens", _check_tokens, "Tokens of the leases that the worker still holds.", default=[]
+    *("lease_tokens", _check_tokens),
+    "Tokens of the leases that the worker still holds, and of those that have timed out while "
+    "their handlers still run. Such a run keeps its key and its limits.",
+    default=[],
 )
 BLOCKED_SLOTS = Field(
     *("blocked_slots", field_types.integer(0, SLOTS_MAX)),

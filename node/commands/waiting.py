@@ -65,7 +65,7 @@ async def _reason(client: Client, task: Object) -> str:
     match task["status"], task["waiting_for"]:
         case "pending", "worker":
             return _unserved(task)
-        case "pending", "key" | "queue" | "tenant" | "rate" | "free_worker":
+        case "pending", "key" | "earlier_run" | "queue" | "tenant" | "rate" | "free_worker":
             return str(task["waiting_detail"])
         case "pending", str(reason) if reason.startswith("limit:"):
             return str(task["waiting_detail"])

@@ -76,6 +76,14 @@ class HeldLease:
         self.is_reporting = False
         self.failures = 0  # How many times nodes answered this report with an internal error.
 
+    @property
+    def is_overrun(self) -> bool:
+        """Whether the handler may be running past its timeout.
+
+        The cluster keeps the task's key and limits for as long as the worker lists such a lease.
+        """
+        return self.hold is LOST and self.lease.get("timeout") is not None
+
 
 class Tokens(Protocol):
     """A set of lease tokens."""
@@ -118,6 +126,11 @@ class HeldLeases:
         """The tokens of the leases that are in one of these states."""
         return tuple([token for token, held in self._by_token.items() if held.hold in holds])
 
+    def listed(self) -> tuple[int, ...]:
+        """The tokens to list for the cluster: of all leases that are not lost, and of overruns."""
+        leases = self._by_token.values()
+        return tuple([held.token for held in leases if held.hold is not LOST or held.is_overrun])
+
     # Starting and stopping.
 
     def accept(self, leases: Iterable[Object]) -> None:
@@ -154,6 +167,10 @@ class HeldLeases:
             self._report(held, may_batch=self.takes_batches)
         else:
             self._remove(token)
+            if held.is_overrun and not self.is_draining:
+                # The cluster refuses this call, but learns from it that the handler has stopped,
+                # sooner than from the next heartbeat.
+                self._calls.ask("release", {"id": held.task_id, "lease_token": token})
         if self.waiting and self.return_overdue(now):
             self._start(self.waiting.popitem(last=False)[1], now)
         return is_valid
@@ -196,7 +213,8 @@ class HeldLeases:
                 self._remove(token)
             elif held is not None and held.hold is RUNNING:
                 held.hold = LOST
-                self.renewed.discard(token)
+                if not held.is_overrun:
+                    self.renewed.discard(token)
                 self._calls.actions.append(Stop(token))
                 stopped.append(token)
         return tuple(stopped)

@@ -71,8 +71,8 @@ class Session:
 
     @property
     def tokens(self) -> tuple[int, ...]:
-        """The tokens of the leases that are not lost."""
-        return self.leases.with_hold(Hold.WAITING, Hold.RUNNING, Hold.REPORTING)
+        """The tokens of the leases that are not lost, or whose handlers run past their timeout."""
+        return self.leases.listed()
 
     @property
     def blocked(self) -> frozenset[int]:

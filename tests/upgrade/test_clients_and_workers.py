@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,24 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
         failing = await client.submit(refund, 5)
         with pytest.raises(TaskFailed, match="ValueError: 5 is too much"):
             await failing.result(timeout=20)
+
+
+@task("doze", process=True, queue="money")
+def doze(_context: Context, seconds: float) -> float:
+    time.sleep(seconds)
+    return seconds
+
+
+async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with working(cluster.urls[0], doze), Client(cluster.urls) as client:
+        endless = await client.submit(doze.using(timeout=1, max_attempts=1), 600)
+        timed_out = await endless.ended(timeout=20)
+        short = await client.submit(doze, 0)
+
+        assert (timed_out["error"], await short.result(timeout=20)) == ("timeout", 0)
 
 
 async def test_a_released_node_serves_a_worker_that_would_lease_ahead(

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from types import SimpleNamespace
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.cluster.state_machine.flow_control import keys, savings, usage
+from quorate.cluster.state_machine.flow_control import keys, overruns, savings, usage
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.flow_control.shares import Tenant
 from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
@@ -54,6 +55,19 @@ def _keys_shared(stack: ExitStack) -> None:
         return retry_after
 
     replace(stack, outcomes, "_retry_after", make)
+
+
+@planted("keys-freed-at-timeout", removes="a run that has timed out keeps its key", profile=PROFILE)
+def _keys_freed_at_timeout(stack: ExitStack) -> None:
+    replace(stack, overruns, "key_of", constant(None))
+
+
+@planted(
+    "units-freed-at-timeout", removes="a run that has timed out keeps its units", profile=PROFILE
+)
+def _units_freed_at_timeout(stack: ExitStack) -> None:
+    uncounted = SimpleNamespace(count=lambda *_args: None, give=lambda *_args: None)
+    replace(stack, overruns, "usage", lambda _original: uncounted)
 
 
 @planted("keys-out-of-order", removes="tasks with the same key run in order", profile=PROFILE)

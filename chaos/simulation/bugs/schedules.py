@@ -85,6 +85,15 @@ def _missed_moments_skipped(stack: ExitStack) -> None:
     replace(stack, due_moments, "_has_backlog", constant(False))
 
 
+@planted(
+    "overruns-overlap",
+    removes="a schedule counts a run that has timed out as unfinished",
+    profile=PROFILE,
+)
+def _overruns_overlap(stack: ExitStack) -> None:
+    replace(stack, records.Schedules, "count_overrun", constant(None))
+
+
 @planted("schedules-unplanned", removes="the leader computes the next due times", profile=PROFILE)
 def _schedules_unplanned(stack: ExitStack) -> None:
     replace(stack, SchedulePlanner, "look", constant(None))

@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import Kind, Policy
 from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -23,6 +23,7 @@ NAMES = ("cleanup", "invoices", "report")
 # How long a schedule stays paused. This is long enough for tasks to become more than ten seconds
 # late, so that the schedule may drop them.
 PAUSED_SECONDS = 11.0
+TIMEOUT_MS = 1_000  # The tasks of all schedules but the last have this timeout.
 
 
 class ScheduleAdmin(Client):
@@ -53,6 +54,8 @@ class ScheduleAdmin(Client):
         roll = self.dice
         left_out = QUEUE_LEFT_OUT if name == NAMES[0] else 0  # This one follows its type.
         kind = Kind(TYPES[0], "text/plain", roll.choice(QUEUES), left_out=left_out, schedule=name)
+        if name != NAMES[-1]:
+            kind = kind._replace(policy=Policy(max_attempts=1, timeout_ms=TIMEOUT_MS))
         return PutSchedule(
             name,
             Definition(

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import Any, NamedTuple
 
+from quorate.chaos.simulation.invariants.overruns import GoingRuns
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import (
@@ -66,6 +67,8 @@ class FlowPromises:
         # For each queue and key, the tasks that are due and unfinished, in order.
         self._lines: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._running: dict[str, _Submitted] = {}
+        self._going = GoingRuns()
+        self._timed_out: dict[int | None, _Submitted] = {}  # The task of each overrun, by token.
         # The ids of unfinished unique tasks, grouped by queue and digest.
         self._unfinished: defaultdict[tuple[str, bytes], list[str]] = defaultdict(list)
         # When a task was last submitted, by queue and digest. Only for tasks that must be unique
@@ -96,7 +99,11 @@ class FlowPromises:
         # If an entry changes settings and also has other commands, it is not certain which settings
         # applied to a task.
         is_certain = not changes or len(answered) == 1
+        self._going.begin_entry(self._machine.state, [command for command, _ in answered])
         for event in events:
+            is_overrun = self._going.happened(self._machine.state, event) is not None
+            if is_overrun and event.task_id in self._tasks:
+                self._timed_out[event.lease_token] = self._tasks[event.task_id]
             yield from self._happened(event, is_certain=is_certain)
         self._version = self._machine.version
 
@@ -202,6 +209,8 @@ class FlowPromises:
             first = self._lines[task.kind.queue, task.key][0]
             if first != task.id:
                 yield "tasks with a key run in order", f"{task.id} started before {first}"
+            if self._is_key_kept(task):
+                yield "a run keeps its key after a timeout", f"{task.id} started beside such a run"
         for limit, units, concurrency, rate in self._shares(task):
             used = self._used(limit)
             if is_certain and concurrency is not None and used + units > concurrency:
@@ -227,8 +236,19 @@ class FlowPromises:
                 owner = ("limit", name, kind.tenant) if limit.per_tenant else ("limit", name)
                 yield _Share(owner, units, limit.concurrency, limit.rate)
 
+    def _overruns(self) -> list[_Submitted]:
+        """The task of each run that has timed out and goes on."""
+        return [
+            self._timed_out[token] for token in self._going.by_token if token in self._timed_out
+        ]
+
+    def _is_key_kept(self, task: _Submitted) -> bool:
+        kept = [(each.kind.queue, each.key) for each in self._overruns() if each.key is not None]
+        return (task.kind.queue, task.key) in kept
+
     def _used(self, limit: tuple[str | None, ...]) -> int:
-        taken = [share for task in self._running.values() for share in self._shares(task)]
+        runs = [*self._running.values(), *self._overruns()]
+        taken = [share for task in runs for share in self._shares(task)]
         return sum(share.units for share in taken if share.limit == limit)
 
     def _is_in_time(self, limit: tuple[str | None, ...], rate: Rate, now_ms: int) -> bool:
@@ -250,6 +270,8 @@ class FlowPromises:
         """
         task = self._tasks[task_id]
         if task.key is not None and self._lines[task.kind.queue, task.key][0] != task_id:
+            return False
+        if self._is_key_kept(task):
             return False
         return all(
             rate is None

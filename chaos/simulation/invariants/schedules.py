@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from quorate.chaos.simulation.invariants.overruns import GoingRuns
 from quorate.cluster.state_machine.commands import BeginTerm, Command, SetCalendar, SubmittedTask
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -64,6 +65,7 @@ class SchedulePromises:
         self._followed: dict[str, _Followed] = {}  # By name.
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
+        self._going = GoingRuns()
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
@@ -83,7 +85,9 @@ class SchedulePromises:
         }
         self._hear(command for command, _ in answered)
         skips: Counter[str] = Counter()
+        self._going.begin_entry(self._machine.state, [command for command, _ in answered])
         for event in events:
+            self._going.happened(self._machine.state, event)
             if event.schedule is None:
                 continue
             if event.kind == "schedule_changed":
@@ -169,8 +173,8 @@ class SchedulePromises:
         # allows the late task to run.
         if is_late and followed.is_in_order and definition.catch_up is not CatchUp.ALL:
             yield "late tasks run only if `catch_up` allows it", f"{name} ran {late_ms} ms late"
-        if definition.overlap is not Overlap.ALLOW and self._open[name]:
-            yield "tasks of a schedule do not overlap", f"{name} overlapped {self._open[name]}"
+        if definition.overlap is not Overlap.ALLOW and (earlier := self._unended(name)):
+            yield "tasks of a schedule do not overlap", f"{name} overlapped {earlier}"
         number = followed.number_of(task.run_at_ms)
         is_next = number == followed.done
         if followed.had_backlog and self._machine.version >= BACKLOG_FROM:
@@ -181,6 +185,14 @@ class SchedulePromises:
                 "each due time of a schedule has one task, or is counted as missed or skipped",
                 f"{name} submitted a task for due time number {number}, expected {followed.done}",
             )
+
+    def _unended(self, name: str) -> list[str | None]:
+        """The schedule's tasks that are unfinished, or have timed out in a run that goes on."""
+        leases = [going.leased for going in self._going.by_token.values()]
+        return [
+            *sorted(self._open[name]),
+            *(each.task_id for each in leases if each.schedule == name),
+        ]
 
     def _move(self, event: Event, name: str, task_id: str) -> None:
         """Add the task to the schedule's unfinished tasks, or remove it if it has ended."""
@@ -194,7 +206,7 @@ class SchedulePromises:
         for name, followed in self._followed.items():
             if self._is_queue_full(followed.definition):
                 followed.heard_ms = now_ms + FULL_PAUSE_MS  # The schedule must wait, and try again.
-            elif self._open[name] and self._has_backlog(name):
+            elif self._unended(name) and self._has_backlog(name):
                 followed.heard_ms = now_ms  # Due times join the backlog without an event.
             due_ms = followed.heard_ms + 3 * followed.every_ms + followed.definition.jitter_ms
             if not followed.is_paused and now_ms > due_ms + SLACK_MS:

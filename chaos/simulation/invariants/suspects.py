@@ -38,6 +38,7 @@ class _Losses:
     unexplained: int = 0  # Those lost during its trial, beside tasks that have lost none since.
     suspects_max: float = inf  # An upper bound of how many suspects may share its worker.
     beside: str | None = None  # The task on trial that was on its last lost worker.
+    alone_until_ms: int = 0  # If its newest run is a trial, no other task joins before this time.
     is_suspected: bool = False  # Whether the rules allow the cluster to suspect it.
 
 
@@ -48,7 +49,7 @@ class Suspicions:
         self._machine = machine
         self._losses: defaultdict[str, _Losses] = defaultdict(_Losses)
         self._workers: dict[str, Register] = {}
-        # For each worker, when it last got a task that was not on trial, or else when it joined.
+        # For each worker, when it last got a task, or else when it joined.
         self._served_ms: dict[str, int] = {}
         self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
@@ -118,14 +119,16 @@ class Suspicions:
                 "each loss halves the suspects that run together",
                 f"{worker} got {task} while it also had {', '.join(held)}",
             )
-        # The worker was reserved after it had got its last task, or when it got the one on trial.
-        if self._on_trial.intersection(held) and now_ms < self._served_ms[worker] + MINUTE_MS:
+        tried = self._on_trial.intersection(held)
+        if any(now_ms < self._losses[each].alone_until_ms for each in tried):
             yield (
                 "a task on trial runs alone at first",
                 f"{worker} got {task} while it also had {', '.join(held)}",
             )
-        if task not in self._losses:
-            self._served_ms[worker] = now_ms
+        if task in self._losses:
+            # If the task is on trial, the worker was reserved after it had got its last task.
+            self._losses[task].alone_until_ms = self._served_ms[worker] + MINUTE_MS
+        self._served_ms[worker] = now_ms
 
     def _lost(self, worker: str, held: list[str]) -> None:
         session = self._workers[worker]

@@ -114,7 +114,7 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
     if settings.max_concurrency is not None or settings.rate is not None:
         key = ("queue", namespace, queue.name, "")
         queue.gate = Gate(key, settings.max_concurrency, settings.rate)
-        queue.gate.used = queue.by_status[PROCESSING]
+        queue.gate.used = queue.by_status[PROCESSING] + queue.overruns
         if former is not None:
             queue.gate.remember(former, state.flow.now_ms)
     if settings.tenant_concurrency is not None or settings.tenant_rate is not None:
@@ -146,11 +146,13 @@ def _count(state: State, gate: Gate, share: int) -> None:
 
 
 def _running(state: State, namespace: str) -> Iterator[SharedKind]:
-    """Yield the `SharedKind` record of each task that is currently leased."""
+    """Yield the `SharedKind` record of each run that uses units: leased, or timed out."""
     space = state.space(namespace)
     for worker in space.workers.values():
         for task_id in worker.leases.values():
             yield space.tasks[task_id].kind
+        for overrun in state.flow.overruns.of_worker(worker.number):
+            yield overrun.kind
 
 
 def _ask_again(state: State, key: LimitKey) -> None:

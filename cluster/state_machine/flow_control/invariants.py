@@ -28,6 +28,7 @@ def check(state: State) -> Iterator[str]:
         if due:
             yield f"{namespace}: no queue contains the keys {sorted(due)}"
     yield from _gates(state)
+    yield from _overruns(state)
     yield from _waiters(state)
     yield from _tenants(state)
     yield from _unique(state)
@@ -65,6 +66,8 @@ def _gates(state: State) -> Iterator[str]:
         for task in space.tasks.values():
             if task.status is PROCESSING:
                 used.update(dict(state.flow.gates_of(task.kind)))
+    for overrun in state.flow.overruns.by_deadline:
+        used.update(dict(state.flow.gates_of(overrun.kind)))
     gates = list(_all_gates(state))
     for gate in gates:
         if gate.used != used.pop(gate, 0):
@@ -76,6 +79,22 @@ def _gates(state: State) -> Iterator[str]:
     timed = [gate for gate in gates if gate.timer is not None]
     if sorted(timed, key=by_timer) != list(state.flow.timers):
         yield "the timers of gates do not match the gates"
+
+
+def _overruns(state: State) -> Iterator[str]:
+    """Queues and schedules know their overruns, and each overrun has a worker with a session."""
+    overruns = list(state.flow.overruns.by_deadline)
+    for queue in (queue for space in state.spaces.values() for queue in space.queues):
+        own = [each for each in overruns if each.kind.home is queue]
+        locked = {each.key: each.task_id for each in own if each.key is not None}
+        retries = {each.task_id: None for each in own if each.holds_retry}
+        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
+            yield f"queue {queue.name} does not match its overruns"
+    kinds = [each.kind for each in overruns if each.kind.schedule is not None]
+    if Counter((kind.namespace, kind.schedule) for kind in kinds) != state.schedules.overruns:
+        yield "the schedules do not match their overruns"
+    if any(number not in state.sessions for number in state.flow.overruns.by_worker):
+        yield "a worker without a session has overruns"
 
 
 def _waiters(state: State) -> Iterator[str]:

@@ -3,11 +3,14 @@
 They run in the order in which they became due. A key works like a lock. The first due task acquires
 it and *holds* it until the task has ended, even while the task waits for a retry. The scheduler
 sees only the task that holds the key. The other tasks with that key wait in a `KeyLine`.
+
+If a run with the key has timed out but goes on (see `overruns.py`), the lock is passed on as usual,
+but the scheduler does not see its holder.
 """
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import Task, place_of
+from quorate.cluster.state_machine.model import Task, key_of, place_of
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -47,6 +50,14 @@ def claim(home: Queue, task: Task, key: str) -> bool:
             line.waiting = Ordered(_place)
         line.waiting.add(task)
     return task.has_key
+
+
+def is_held_back(task: Task) -> bool:
+    """Whether a due task must wait for a run that has timed out but goes on."""
+    home = task.kind.home
+    return home.overruns > 0 and (
+        key_of(task) in home.overrun_keys or task.id in home.overrun_tasks
+    )
 
 
 def load(home: Queue, task: Task, key: str) -> None:

@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
+from quorate.cluster.state_machine.flow_control.overrun_records import Overruns
 from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -58,7 +59,16 @@ class Limit:
 class FlowControl:
     """All limits, and the timers that reopen rate-limited gates."""
 
-    __slots__ = ("by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version")
+    __slots__ = (
+        "by_key",
+        "listing",
+        "now_ms",
+        "overruns",
+        "postponed",
+        "sub_queues",
+        "timers",
+        "version",
+    )
 
     def __init__(self) -> None:
         self.by_key: dict[LimitKey, Limit] = {}
@@ -69,8 +79,9 @@ class FlowControl:
         self.timers: Ordered[Gate] = Ordered(by_timer)
         # Gates that have free units again but are not reopened yet, so that suspects (tasks whose
         # worker was lost) can take these units first. The gates are reopened for other tasks later
-        # in the same log entry. See `tasks/suspects.py`.
+        # in the same log entry. See `scheduling/isolation.py`.
         self.postponed: dict[Gate, None] = {}
+        self.overruns = Overruns()  # The runs that have timed out, but still use their units.
         self.now_ms = 0  # The cluster time of the newest entry.
         # Incremented when a limit is added, or a gate is removed or replaced. This invalidates the
         # cache of `gates_of`.

@@ -45,7 +45,7 @@ def give(state: State, kind: SharedKind) -> None:
 
 
 def count(state: State, kind: SharedKind) -> None:
-    """Count a running task against its limits while loading a snapshot."""
+    """Count a run against its concurrency limits without starting it, such as in a snapshot."""
     for gate, share in state.flow.gates_of(kind):
         gate.used += share
         reopen(state, gate)

@@ -153,6 +153,7 @@ def bytes_used(state: State) -> int:
         + sum(map(sizes.worker_bytes, workers))
         + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
         + sizes.MOMENT_BYTES * len(moments)
+        + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
         + sizes.KEY_BYTES * (len(state.keys) + len(state.unique_tasks.recent))
         + sum([sizes.type_options_bytes(options) for _, options in state.type_options.items()])
         + sum(map(sizes.schedule_bytes, state.schedules))

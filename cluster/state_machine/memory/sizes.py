@@ -52,6 +52,7 @@ UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
 LIMITED_BYTES: Final = 2_000  # Additional size of a `Kind` that has a tenant or limits.
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
+OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
 
 # A task with an empty payload and no optional fields.
 _PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES

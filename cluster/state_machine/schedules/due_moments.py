@@ -78,7 +78,7 @@ def take_due(state: State) -> bool:
         return False
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     postponed_ms = schedule.postponed_ms
-    if postponed_ms is None or schedule.key in state.schedules.open_tasks:
+    if postponed_ms is None or state.schedules.is_busy(schedule.key):
         _take_next(state, schedule, now_ms)
     elif _submit(state, schedule, postponed_ms, now_ms):
         if postponed_ms == schedule.queued_ms:
@@ -151,7 +151,7 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
-    if overlap is Overlap.ALLOW or schedule.key not in state.schedules.open_tasks:
+    if overlap is Overlap.ALLOW or not state.schedules.is_busy(schedule.key):
         return _submit(state, schedule, moment_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         schedule.skipped += 1

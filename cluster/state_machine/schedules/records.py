@@ -150,6 +150,7 @@ class Schedules:
         "missed_ever",
         "newest_number",
         "open_tasks",
+        "overruns",
         "paused",
         "skipped_ever",
         "submitted_ever",
@@ -166,6 +167,8 @@ class Schedules:
         # The ids of each schedule's unfinished tasks. They are kept even if the schedule is
         # deleted.
         self.open_tasks: dict[ScheduleKey, dict[str, None]] = {}
+        # How many runs of each schedule have timed out but may go on (`overruns.py`).
+        self.overruns: dict[ScheduleKey, int] = {}
         self.paused = 0  # Number of paused schedules.
         # The following counters never decrease.
         self.newest_number = 0
@@ -248,11 +251,22 @@ class Schedules:
         """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:
             return None
-        if schedule.postponed_ms is not None and schedule.key not in self.open_tasks:
+        if schedule.postponed_ms is not None and not self.is_busy(schedule.key):
             return due_key(schedule.held_until_ms, schedule.number)
         if schedule.is_behind or not schedule.moments:
             return None
         return due_key(max(_start_ms(schedule), schedule.held_until_ms), schedule.number)
+
+    def is_busy(self, key: ScheduleKey) -> bool:
+        """Whether a schedule has an unfinished task, or a run that has timed out but goes on."""
+        return key in self.open_tasks or key in self.overruns
+
+    def count_overrun(self, key: ScheduleKey, change: int) -> None:
+        """Record that a run of a schedule has timed out (1), or has stopped after that (-1)."""
+        count = self.overruns.pop(key, 0) + change
+        if count:
+            self.overruns[key] = count
+        self._refresh_queued(key)
 
     def task_opened(self, task: Task) -> None:
         """Record that a task of a schedule was submitted or is retried."""

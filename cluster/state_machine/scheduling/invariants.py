@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
+from quorate.cluster.state_machine.flow_control import keys
 from quorate.cluster.state_machine.model import (
     PLACE_STEP,
     Task,
     TaskStatus,
     Worker,
     WorkerStatus,
+    key_of,
     place_of,
 )
 from quorate.cluster.state_machine.scheduling.ready_tasks import partition_key
@@ -35,14 +37,14 @@ def check(state: State) -> Iterator[str]:
 
 
 def _pending(state: State) -> Iterator[str]:
-    """Each pending task is in exactly one sub-queue, unless another task has locked its key."""
+    """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
     waiting = Counter[int]()
     for partition in state.ready.partitions.values():
         for head in (*partition.places(), *partition.suspects.values()):
             waiting.update(task.number for task in head.tasks)
     pending = [task for task in _all_tasks(state) if task.status is TaskStatus.PENDING]
     for task in pending:
-        is_ready = task.has_key or task.extras is None or task.extras.key is None
+        is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
         if waiting[task.number] != is_ready:
             yield f"task {task.id} is in {waiting[task.number]} sub-queues, expected {is_ready:d}"
         place = place_of(task.turn, task.kind.priority)

@@ -31,6 +31,9 @@ class Queue:
         "is_paused",
         "keys",
         "name",
+        "overrun_keys",
+        "overrun_tasks",
+        "overruns",
         "pending",
         "served",
         "settings",
@@ -51,6 +54,12 @@ class Queue:
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
+        # How many runs have timed out but may go on: see `flow_control/overruns.py`.
+        self.overruns = 0
+        self.overrun_keys: dict[
+            str, str
+        ] = {}  # The keys that these runs keep, with their task ids.
+        self.overrun_tasks: dict[str, None] = {}  # The tasks that wait for their own earlier run.
         # The state of fair scheduling between queues. All queues of a namespace share it.
         self.turns = turns
         self.served = turns.first()  # This queue's counter for fair scheduling between queues.
@@ -138,8 +147,8 @@ class Queues:
             queue.tenants.weights = queue.tenant_weights
 
     def close_if_idle(self, queue: Queue) -> None:
-        """Remove a queue that has no tasks, unless it is paused or has settings."""
-        if queue.is_paused or queue.size or queue.settings is not NO_SETTINGS:
+        """Remove a queue that has no tasks and no overruns, unless it is paused or has settings."""
+        if queue.is_paused or queue.size or queue.overruns or queue.settings is not NO_SETTINGS:
             return
         del self.by_name[queue.name]
         self._listing.remove(queue)

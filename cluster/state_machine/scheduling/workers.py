@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.commands import (
     Suspend,
     Ticked,
 )
+from quorate.cluster.state_machine.flow_control import overruns
 from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import SLOTS_MAX, Run, Worker, WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
@@ -139,7 +140,9 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
         state.groups.block(worker, blocked_slots)
         leases.seat(state, worker)
     lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
-    cancel = _reconcile(state, worker, dict.fromkeys(command.lease_tokens))
+    named = dict.fromkeys(command.lease_tokens)
+    cancel = _reconcile(state, worker, named)
+    overruns.reconcile(state, worker, named)
     return Renewed(cancel, lost, drain=worker.status is WorkerStatus.DRAINING)
 
 
@@ -187,6 +190,7 @@ def leave(state: State, command: Leave) -> Left | Refused:
     task_ids = tuple(worker.leases.values())
     for task_id in task_ids:
         leases.give_back(state, space.tasks[task_id], why="worker left")
+    overruns.end_all(state, worker)
     del state.sessions[worker.number]
     del space.workers[worker.id]
     space.roster.remove(worker)
@@ -245,6 +249,7 @@ def doubt(state: State, worker: Worker, run: Run) -> None:
 def lose(state: State, worker: Worker) -> None:
     """End the session of an unresponsive worker. `timers.py` then revokes its leases one by one."""
     _retire(state, worker, WorkerStatus.LOST)
+    overruns.end_all(state, worker)
     state.groups.suspects_of.pop(worker.number, None)
     if state.machine_version >= suspects.HALVING_FROM:
         suspects.charge(state, worker)

@@ -6,11 +6,15 @@ The current usage of each limit is not stored. The reader recomputes it from the
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import fields
+from operator import attrgetter
 from typing import Any
 
+from quorate.cluster.state_machine.flow_control import overruns
 from quorate.cluster.state_machine.flow_control.changes import limit_queue
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.flow_control.limit_registry import Limit, tenant_gate
+from quorate.cluster.state_machine.flow_control.overrun_records import Overrun
 from quorate.cluster.state_machine.flow_control.records import (
     NO_SETTINGS,
     LimitSettings,
@@ -18,9 +22,13 @@ from quorate.cluster.state_machine.flow_control.records import (
 )
 from quorate.cluster.state_machine.flow_control.shares import Tenant, Tenants
 from quorate.cluster.state_machine.flow_control.unique_tasks import Submission
+from quorate.cluster.state_machine.model import SharedKind
+from quorate.cluster.state_machine.new_task import Kind, values_of_kind
 from quorate.cluster.state_machine.state import Space, State
 
 Row = tuple[Any, ...]
+
+_overrun_values = attrgetter(*[field.name for field in fields(Overrun)[1:]])
 
 
 def limits(state: State) -> Iterator[Row]:
@@ -130,6 +138,23 @@ def load_last_turns(state: State, *rows: Row) -> None:
             shared = queue.gate if scope == "queue" else None
             gate = shared or tenant_gate(namespace, queue, tenant or None)
         gate.last_turn = turn
+
+
+def overruns_of(state: State, space: Space) -> Iterator[Row]:
+    """The namespace's runs that have timed out but may go on."""
+    for each in state.flow.overruns.by_deadline:
+        if each.kind.space is space:
+            yield values_of_kind(each.kind.plain), *_overrun_values(each)
+
+
+def load_overruns(state: State, namespace: str, *rows: Row) -> None:
+    """Load what `overruns_of` yielded, before the tasks that the overruns hold back."""
+    space = state.spaces[namespace]
+    for values, *rest in rows:
+        plain = Kind.of_plain(values)
+        # The record is not shared, because no task of this kind need exist any more.
+        kind = SharedKind(plain, space, space.queues.open(plain.queue))
+        overruns.enter(state, Overrun(kind, *rest))
 
 
 def load_submissions(state: State, *rows: Row) -> None:

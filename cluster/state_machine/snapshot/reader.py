@@ -145,6 +145,7 @@ class Loader:
             "queues": partial(flow_control.load_queues, state, name),
             "tenant_rates": partial(flow_control.load_tenant_rates, state, name),
             "tenants": partial(flow_control.load_tenants, state, name),
+            "overruns": partial(flow_control.load_overruns, state, name),
             "durations": self._space.durations.load,
         }
         tally = self._space.tally

@@ -84,6 +84,7 @@ def _space(state: State, name: str, form: Form) -> Iterator[tuple[Any, ...]]:
     yield from _rows("queues", flow_control.queues(state, space))
     yield from _rows("tenant_rates", flow_control.tenant_rates(state, space))
     yield from _rows("tenants", flow_control.tenants(space))
+    yield from _rows("overruns", flow_control.overruns_of(state, space))
     yield from _rows("durations", space.durations.rows())
     for tasks in _batches(space.listing, _task_bytes):
         yield "tasks", *_tasks_and_runs(tasks, form)

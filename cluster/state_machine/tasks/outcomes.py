@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.commands import (
     Release,
     Report,
 )
+from quorate.cluster.state_machine.flow_control import overruns
 from quorate.cluster.state_machine.memory import quota, sizes
 from quorate.cluster.state_machine.model import (
     COMPLETED,
@@ -164,6 +165,7 @@ _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its 
 
 def complete(state: State, command: Complete) -> Accepted | Refused:
     """Accept the result, unless a newer lease has superseded the token."""
+    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.result) > PAYLOAD_BYTES_MAX:
         return _too_large("result", command.task_id, len(command.result))
     task = state.task(command.namespace, command.task_id)
@@ -193,6 +195,9 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
             _accept(state, task, run, result, content_type)
         elif task.status is not COMPLETED or not _was_accepted(task, token):
             refused.append(token)
+    if refused:
+        for task_id, token, _ in command.results:
+            overruns.reported(state, command.namespace, task_id, token)
     return BatchCompleted(tuple(refused))
 
 
@@ -210,6 +215,7 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
 
 def fail(state: State, command: Fail) -> Accepted | Refused:
     """Count the failure, unless a newer lease has superseded the token."""
+    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return _too_large("error", command.task_id, len(command.error))
     task = state.task(command.namespace, command.task_id)
@@ -235,6 +241,7 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
 
 def release(state: State, command: Release) -> Accepted | Refused:
     """Requeue the task at its old position, or cancel it if cancellation was requested."""
+    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)

@@ -277,6 +277,8 @@ def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
         or task.extras.key is None
         or keys.claim(kind.home, task, task.extras.key)
     ]
+    if kind.home.overruns:
+        ready = [task for task in ready if not keys.is_held_back(task)]
     if ready:
         state.groups.wait(kind, ready, state.ready)
 

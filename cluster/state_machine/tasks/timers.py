@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.flow_control import overruns, usage
 from quorate.cluster.state_machine.memory import quota, sizes
 from quorate.cluster.state_machine.model import LOST, SCHEDULED, Task, Worker, due_key, due_ms
 from quorate.cluster.state_machine.schedules import due_moments
@@ -82,6 +82,7 @@ def next_cluster_ms(state: State) -> int | None:
     gate = state.flow.timers.first
     if gate is not None and gate.timer is not None:
         next_ms = _earlier(next_ms, gate.timer[0])
+    next_ms = _earlier(next_ms, overruns.next_ms(state))
     first = state.timeouts.first
     return next_ms if first is None else _earlier(next_ms, due_ms(by_timeout(first)))
 
@@ -145,6 +146,8 @@ def _time_out(state: State) -> bool:
         return False
     run = transitions.run_of(state, task)
     is_suspect = run.is_suspect
+    if state.machine_version >= overruns.OVERRUNS_FROM:
+        overruns.begin(state, task, run)
     worker = leases.take_back(state, task)
     workers.doubt(state, worker, run)
     if state.machine_version >= workers.FAILURES_COUNTED_FROM:
@@ -239,7 +242,7 @@ def _fire_timer(state: State) -> bool:
     return True
 
 
-_RULES_BEFORE: tuple[_Rule, ...] = (_time_out, _lose, _forget, _evict)
+_RULES_BEFORE: tuple[_Rule, ...] = (_time_out, overruns.end_due, _lose, _forget, _evict)
 _RULES_AFTER: tuple[_Rule, ...] = (
     *(_run_schedule, _fire_timer),
     *(_forget_operation, _forget_key, _forget_submission),

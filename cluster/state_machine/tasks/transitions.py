@@ -70,15 +70,17 @@ def enter(state: State, task: Task) -> None:
         kind.level.add(task)
         key = key_of(task)
         if key is None or keys.claim(kind.home, task, key):
-            _show(state, task)
+            show(state, task)
     elif status is FAILED:
         task.kind.space.dead.add(task)
     elif status in FINAL:
         task.kind.space.rested.add(task)
 
 
-def _show(state: State, task: Task) -> None:
-    """Let the scheduler lease a pending task."""
+def show(state: State, task: Task) -> None:
+    """Let the scheduler lease a pending task, unless it must wait for a run that has timed out."""
+    if keys.is_held_back(task):
+        return
     run = task.run
     if run is not None and run.is_suspect:
         state.groups.wait_apart(task, state.ready)
@@ -92,7 +94,7 @@ def release_key(state: State, task: Task) -> None:
     assert key is not None, "only a task with a key can release one"
     following = keys.release(task.kind.home, task, key)
     if following is not None:
-        _show(state, following)
+        show(state, following)
 
 
 def _leave(state: State, task: Task) -> None:
@@ -105,10 +107,10 @@ def _leave(state: State, task: Task) -> None:
         kind = task.kind
         kind.level.remove(task)
         key = key_of(task)
-        if key is None or task.has_key:
-            state.ready.remove(task)
-        else:
+        if key is not None and not task.has_key:
             keys.withdraw(kind.home, task, key)
+        elif not keys.is_held_back(task):
+            state.ready.remove(task)
     elif status is FAILED:
         task.kind.space.dead.remove(task)
     elif status in FINAL:

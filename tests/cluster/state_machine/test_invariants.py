@@ -201,6 +201,9 @@ FAULTS = {
     "w is missing from its worker group": lambda s: group(s).members.clear(),
     "w: the flag is_reserved": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
+    "default does not match its overruns": lambda s: setattr(sub_queue(s).home, "overruns", 1),
+    "schedules do not match their overruns": lambda s: s.schedules.count_overrun(("a", "s"), 1),
+    "without a session has overruns": lambda s: s.flow.overruns.by_worker.update({77: {}}),
     "suspects_of does not match": lambda s: s.groups.add_suspect(worker(s), 9, 1),
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
     "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(

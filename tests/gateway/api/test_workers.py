@@ -73,6 +73,17 @@ async def test_a_worker_and_its_tasks_show_the_version_of_the_code(
     assert (after["attempts_failed"], after["running"]) == (1, [])
 
 
+@pytest.mark.parametrize("said", [{}, {"child_processes": True}])
+async def test_a_worker_shows_whether_its_handlers_run_in_child_processes(
+    http: aiohttp.ClientSession, queue: str, said: dict[str, bool]
+) -> None:
+    worker_id = await register(http, queue, **said)
+
+    _, worker = await call(http, "GET", f"/workers/{worker_id}")
+
+    assert worker["child_processes"] is bool(said)
+
+
 async def test_a_worker_that_says_nothing_serves_everything_of_the_default_queue(
     http: aiohttp.ClientSession,
 ) -> None:

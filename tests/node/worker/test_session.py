@@ -242,6 +242,21 @@ def test_a_lost_run_is_stopped_unreported_and_keeps_its_slot_until_it_ends(wire:
     assert wire.said() == [("offer", "w1", 3, 2, ())]
 
 
+def test_a_run_past_its_timeout_is_listed_until_its_handler_has_stopped(wire: Wire) -> None:
+    wire.lease(7, timeout=2)
+    wire.actions()
+
+    wire.order(lost=[7])
+    wire.order(lost=[7])  # The node says so again each time that the worker lists the lease.
+    assert wire.said() == [("stop", 7), ("offer", "w1", 2, 1, (7,))]
+    assert wire.session.leases.renewed == {7}
+
+    wire.session.finished(7, Completed("too late"))
+    assert wire.said() == [("release", "t7", 7), ("offer", "w1", 3, 2, ())]
+    wire.answer("release", 409, {"code": "lease_lost"})
+    assert (wire.said(), wire.session.leases.renewed) == ([], set())
+
+
 def test_a_lease_in_report_is_not_dropped_when_it_is_called_lost(wire: Wire) -> None:
     wire.lease(7)
     wire.session.finished(7, Completed(1))

@@ -12,7 +12,9 @@ from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
 from quorate.cluster.state_machine.commands import (
     Cancel,
+    Heartbeat,
     Leave,
+    Release,
     Retry,
     Submit,
     SubmittedTask,
@@ -50,7 +52,11 @@ def new_task(rng, number):
         queue=rng.choice(QUEUES),
         priority=rng.choice((0, 4, 4, 9)),
         delay_ms=rng.choice((0, 0, 0, 700)),
-        policy=Policy(max_attempts=2, ttl_ms=rng.choice((None, None, 3_000))),
+        policy=Policy(
+            max_attempts=2,
+            ttl_ms=rng.choice((None, None, 3_000)),
+            timeout_ms=rng.choice((None, None, 300)),
+        ),
         requires=rng.choice(((), (), ("gpu",))),
         tenant=rng.choice(TENANTS),
         limits=rng.choice(((), (), (("l", 1),), (("l", 2),), (("l", 1), ("m", 1)))),
@@ -91,10 +97,10 @@ class History:
 
     def step(self):
         running = self.driver.running()
-        self.rng.choices(
-            (self.submit, self.join, self.finish, self.limit, self.steer, self.wait, self.copy),
-            (6, 2, 8 if running else 0, 2, 2, 4, 1),
-        )[0]()
+        steps = self.submit, self.join, self.finish, self.limit, self.steer, self.wait, self.copy
+        is_overrun = bool(self.driver.machine.state.flow.overruns.by_token)
+        weights = 6, 2, 8 * bool(running), 2, 2, 4, 1, 3 * is_overrun
+        self.rng.choices((*steps, self.report_overrun), weights)[0]()
         self.nobody_waits_in_vain()
         self.savings_do_not_deadlock()
 
@@ -148,6 +154,18 @@ class History:
             self.driver.complete(task_id)
         else:
             self.driver.fail(task_id, retry=self.rng.random() < 0.5)
+
+    def report_overrun(self):
+        """Let a worker say that a run which has timed out goes on, or that it is over."""
+        state = self.driver.machine.state
+        overrun = self.rng.choice(list(state.flow.overruns.by_deadline))
+        worker = state.sessions[overrun.worker]
+        reports = (
+            Heartbeat(worker.id, (*worker.leases, overrun.token), worker.node),
+            Heartbeat(worker.id, tuple(worker.leases), worker.node),
+            Release(overrun.task_id, overrun.token),
+        )
+        self.driver.do(self.rng.choice(reports))
 
     def limit(self):
         rng = self.rng

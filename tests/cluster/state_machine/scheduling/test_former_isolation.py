@@ -14,6 +14,8 @@ from quorate.cluster.state_machine.commands import (
     Retry,
     Suspend,
 )
+from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling import former_isolation
 from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
@@ -346,6 +348,17 @@ def test_suspects_of_a_paused_queue_hold_up_nobody(driver):
     driver.submit("1", "2")
 
     assert driver.held() == ["1", "2"]
+
+
+def test_a_suspect_waits_for_its_limit_and_then_goes_first(driver):
+    limits = (("l", 1),)
+    driver.do(SetLimit("l", LimitSettings(concurrency=1)))
+    make_suspects(driver, "a", limits=limits)
+    driver.worker("w", slots=2, queues=BOTH)
+    driver.submit("1", "2", limits=limits)
+    resume(driver)
+
+    assert driver.work_off() == ["1", "a", "2"]
 
 
 def test_a_suspended_node_is_given_no_suspect(driver):

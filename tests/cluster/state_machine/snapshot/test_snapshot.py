@@ -80,7 +80,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }
     assert set(Schedules.__slots__) == {
         *SCHEDULE_COUNTS,
-        *("by_key", "_listing", "timers", "unplanned", "open_tasks", "paused"),
+        *("by_key", "_listing", "timers", "unplanned", "open_tasks", "paused", "overruns"),
     }
     assert set(Node.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
@@ -105,7 +105,8 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }
     assert set(Limit.__slots__) == {"gates", "key", "settings"}
     assert set(FlowControl.__slots__) == {
-        *("by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version")
+        *("by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version"),
+        "overruns",
     }
     assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"heads", "rank", "served", "since"}
@@ -116,6 +117,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Queue.__slots__) == {
         *("by_status", "gate", "is_paused", "keys", "name", "pending", "served", "settings"),
         *("size", "tenant_gates", "tenant_weights", "tenants", "turns"),
+        *("overruns", "overrun_keys", "overrun_tasks"),
     }
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}

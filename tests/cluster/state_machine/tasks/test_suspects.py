@@ -251,6 +251,21 @@ def test_a_long_task_on_trial_does_not_fail_for_the_killers_that_join_it(fleet):
     assert fleet.status("long") == "processing"
 
 
+def test_a_task_that_loses_its_second_worker_beside_a_trial_is_narrowed_as_usual(fleet):
+    fleet.set_aside("long")
+    fleet.submit("a")
+    fleet.lose(1)
+    fleet.do(PauseQueue("default"))
+    fleet.resume()
+    worker = fleet.start()
+    fleet.do(ResumeQueue("default"))
+    fleet.wait(MINUTE_MS)
+
+    fleet.kill(worker)
+
+    assert fleet.task("a").error.endswith("with fewer of the tasks that may have crashed it")
+
+
 def test_a_task_that_is_to_be_cancelled_is_cancelled_with_its_last_worker(fleet):
     fleet.submit("a")
     fleet.lose(2)

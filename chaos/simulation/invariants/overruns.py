@@ -1,0 +1,83 @@
+"""Tracks the runs that have timed out, but go on according to their workers.
+
+It checks nothing itself: the checkers of limits, keys and schedules count these runs. It uses only
+commands and events, and reads the clock and the lease settings from the state machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from quorate.cluster.state_machine.commands import (
+    Command,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Heartbeat,
+    Release,
+)
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.state import State
+
+OVERRUNS_FROM = 4
+
+
+@dataclass(slots=True)
+class Going:
+    """A run that has timed out and goes on."""
+
+    leased: Event  # The event with which it began.
+    heard_ms: int  # When it timed out, or when its worker last listed it.
+
+
+class GoingRuns:
+    """The overruns, by lease token. One that ends in an entry counts as ended from its start."""
+
+    def __init__(self) -> None:
+        self.by_token: dict[int | None, Going] = {}
+        self._leased: dict[str | None, Event] = {}  # The newest lease of each task.
+        self._commands: Sequence[Command[Any]] = ()
+
+    def begin_entry(self, state: State, commands: Sequence[Command[Any]]) -> None:
+        """Take note of an entry's commands. *state* is the state after the entry."""
+        self._commands = commands
+        for token, going in list(self.by_token.items()):
+            due_ms = max(going.heard_ms + state.lease_ms, state.grace_until_ms)
+            if due_ms <= state.now.cluster_ms or self._is_over(state, going):
+                del self.by_token[token]
+
+    def happened(self, state: State, event: Event) -> Going | None:
+        """Take note of an event. Return the overrun that begins with it, if any."""
+        if event.kind == "leased":
+            self._leased[event.task_id] = event
+        elif event.kind in ("worker_lost", "worker_left"):
+            runs = self.by_token.items()
+            self.by_token = {k: v for k, v in runs if v.leased.worker_id != event.worker_id}
+        elif event.error == "timeout" and state.machine_version >= OVERRUNS_FROM:
+            going = Going(self._leased.pop(event.task_id), event.time_ms)
+            if not self._is_over(state, going):
+                self.by_token[event.lease_token] = going
+                return going
+        return None
+
+    def _is_over(self, state: State, going: Going) -> bool:
+        """Whether a command of this entry says that the run has ended."""
+        leased = going.leased
+        run = leased.task_id, leased.lease_token
+        for command in self._commands:
+            if isinstance(command, Complete | Fail | Release):
+                if (command.task_id, command.lease_token) == run:
+                    return True
+            elif isinstance(command, CompleteBatch):
+                if run in [each[:2] for each in command.results]:
+                    return True
+            elif isinstance(command, Heartbeat) and command.worker_id == leased.worker_id:
+                if leased.lease_token in command.lease_tokens:
+                    going.heard_ms = state.now.cluster_ms
+                elif command.names_leases and (
+                    leased.time_ms + state.heartbeat_ms <= state.now.cluster_ms
+                ):
+                    return True
+        return False

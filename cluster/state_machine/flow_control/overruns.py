@@ -1,0 +1,134 @@
+"""Overruns: a run that has timed out keeps what excludes other runs, until its handler stops.
+
+An overrun changes nothing about its own task, which is retried or fails as soon as it times out.
+
+A timeout ends a lease, but a worker cannot always stop the handler. So the run keeps its task's
+ordering key and its units of all limits, and its schedule counts it as an unfinished task.
+
+The worker says that the run goes on by listing its token in heartbeats. The overrun ends when the
+worker reports an outcome with that token, leaves the token out of a heartbeat, has not listed it
+for `lease_ms`, deregisters or is lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.flow_control.overrun_records import Overrun
+from quorate.cluster.state_machine.memory import sizes
+from quorate.cluster.state_machine.model import PENDING, Run, SharedKind, Task, Worker, key_of
+from quorate.cluster.state_machine.schedules.records import Overlap
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import transitions
+
+OVERRUNS_FROM: Final = 4  # The first state machine version with overruns.
+
+
+def begin(state: State, task: Task, run: Run) -> None:
+    """Record an overrun for a run that times out. Call this before its lease ends."""
+    assert run.worker_id is not None, "a running task must have a worker"
+    assert run.lease_token is not None, "a running task must have a token"
+    assert run.leased_at_ms is not None, "a running task must have a lease start time"
+    kind = task.kind
+    overrun = Overrun(
+        kind=kind,
+        token=run.lease_token,
+        worker=kind.space.workers[run.worker_id].number,
+        task_id=task.id,
+        key=key_of(task),
+        holds_retry=_forbids_overlap(state, kind),
+        leased_at_ms=run.leased_at_ms,
+        until_ms=state.now.cluster_ms + state.lease_ms,
+    )
+    state.bytes_used += sizes.OVERRUN_BYTES
+    enter(state, overrun)
+
+
+def enter(state: State, overrun: Overrun) -> None:
+    """Add an overrun, and take what it holds."""
+    kind = overrun.kind
+    state.flow.overruns.add(overrun)
+    kind.home.overruns += 1
+    if overrun.key is not None:
+        kind.home.overrun_keys[overrun.key] = overrun.task_id
+    if overrun.holds_retry:
+        kind.home.overrun_tasks[overrun.task_id] = None
+    if kind.schedule is not None:
+        state.schedules.count_overrun((kind.namespace, kind.schedule), 1)
+    usage.count(state, kind)
+
+
+def reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> None:
+    """Extend the overruns whose tokens a heartbeat lists, and end the worker's others.
+
+    A lease that is younger than one heartbeat interval may have reached the worker only after the
+    heartbeat was sent, so its absence proves nothing.
+    """
+    now_ms = state.now.cluster_ms
+    for overrun in state.flow.overruns.of_worker(worker.number):
+        if overrun.token in named:
+            state.flow.overruns.extend(overrun, now_ms + state.lease_ms)
+        elif overrun.leased_at_ms + state.heartbeat_ms <= now_ms:
+            _end(state, overrun)
+
+
+def reported(state: State, namespace: str, task_id: str, token: int) -> None:
+    """End the overrun, if there is one, for which a worker has sent an outcome."""
+    overrun = state.flow.overruns.by_token.get(token)
+    if overrun is not None and (overrun.kind.namespace, overrun.task_id) == (namespace, task_id):
+        _end(state, overrun)
+
+
+def end_all(state: State, worker: Worker) -> None:
+    """End the overruns of a worker whose session has ended."""
+    for overrun in state.flow.overruns.of_worker(worker.number):
+        _end(state, overrun)
+
+
+def next_ms(state: State) -> int | None:
+    """The cluster time at which the next overrun ends unless its worker reports it."""
+    first = state.flow.overruns.by_deadline.first
+    return None if first is None else max(first.until_ms, state.grace_until_ms)
+
+
+def end_due(state: State) -> bool:
+    """End one overrun that its worker has stopped reporting. Return False if there is none."""
+    first = state.flow.overruns.by_deadline.first
+    if first is None or max(first.until_ms, state.grace_until_ms) > state.now.cluster_ms:
+        return False
+    _end(state, first)
+    return True
+
+
+def _end(state: State, overrun: Overrun) -> None:
+    kind, home = overrun.kind, overrun.kind.home
+    state.bytes_used -= sizes.OVERRUN_BYTES
+    state.flow.overruns.remove(overrun)
+    usage.give(state, kind)
+    if kind.schedule is not None:
+        state.schedules.count_overrun((kind.namespace, kind.schedule), -1)
+    if overrun.key is not None:
+        del home.overrun_keys[overrun.key]
+        line = home.keys.get(overrun.key)
+        _let_start(state, None if line is None else line.owner)
+    if overrun.holds_retry:
+        del home.overrun_tasks[overrun.task_id]
+        task = kind.space.tasks.get(overrun.task_id)
+        _let_start(state, task if task is not None and task.kind.home is home else None)
+    home.overruns -= 1
+    kind.space.queues.close_if_idle(home)
+
+
+def _let_start(state: State, task: Task | None) -> None:
+    """Pass a task that an overrun has held back to the scheduler, if it is due."""
+    if task is not None and task.status is PENDING and (task.has_key or key_of(task) is None):
+        transitions.show(state, task)
+
+
+def _forbids_overlap(state: State, kind: SharedKind) -> bool:
+    if kind.schedule is None:
+        return False
+    schedule = state.schedules.by_key.get((kind.namespace, kind.schedule))
+    return schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
