@@ -55,6 +55,7 @@ _UNOPTED = "no row tells of the options of task types"
 _RARE = "the judge itself needs more seeds"
 _UNTIMED = "no row tells the time by which the cluster goes"
 _UNLIMITED = "the history does not record keys, limits and tenants"
+_UNREPAIRED = "no row tells whether a damaged file was found and replaced"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
 UNSEEN = {
     "acks-of-another-term": _SLOW,
@@ -62,6 +63,10 @@ UNSEEN = {
     "commit-beyond-vouched": _NOT_YET,
     "commit-of-an-earlier-term": _NOT_YET,
     "damage-is-cut": _NOT_YET,
+    "damaged-log-stops": _UNREPAIRED,
+    "damaged-snapshot-kept": _UNREPAIRED,
+    "files-never-read": _UNREPAIRED,
+    "log-cut-under-follower": _SLOW,
     "copy-displaces": _SLOW,
     "dates-not-corrected": _UNTIMED,
     "alone-for-ever": _UNTOLD,
