@@ -56,6 +56,7 @@ _RARE = "the judge itself needs more seeds"
 _UNTIMED = "no row tells the time by which the cluster goes"
 _UNLIMITED = "the history does not record keys, limits and tenants"
 _UNREPAIRED = "no row tells whether a damaged file was found and replaced"
+_UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
 UNSEEN = {
     "acks-of-another-term": _SLOW,
@@ -65,6 +66,11 @@ UNSEEN = {
     "damage-is-cut": _NOT_YET,
     "damaged-log-stops": _UNREPAIRED,
     "damaged-snapshot-kept": _UNREPAIRED,
+    "damaged-segment-kept": _UNREPAIRED,
+    "four-frames-in-flight": _SLOW,
+    "late-members-unawaited": _UNTRIED,
+    "older-copy-forgotten": _UNTRIED,
+    "reported-logs-ignored": _UNTRIED,
     "files-never-read": _UNREPAIRED,
     "log-cut-under-follower": _SLOW,
     "copy-displaces": _SLOW,
