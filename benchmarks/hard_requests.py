@@ -114,6 +114,13 @@ class Node:
             await answer.read()
             return answer.status
 
+    async def delete(self, filters: dict[str, str]) -> str:
+        """Delete the tasks that match, and wait until that is done."""
+        operation_id = (await self.client.call("delete_tasks", filters))["operation"]
+        while not (await self.client.operation(operation_id))["finished"]:  # noqa: ASYNC110
+            await asyncio.sleep(AFTER_SECONDS)
+        return "finished"
+
     async def follow(self, query: str) -> int:
         """Read the stored events for a second."""
         async with self.http.get(f"/events?from=start&{query}") as answer:
@@ -229,7 +236,7 @@ async def searches(node: Node) -> None:
     await node.fill("submit", ({"type": "t", "data": n, "queue": "e"} for n in range(1_200)))
     await node.fail_all("e", lambda n: f"{n} " + "1 '' " * 410)
     await node.ask("GET /tasks/failures", "GET /tasks?error=x", "GET /dlq/failed-tasks?limit=1000")
-    await node.measure("delete by error", node.send("POST /tasks/delete", {"error": "x"}))
+    await node.measure("delete by error", node.delete({"error": "x"}))
     await node.fill("submit", ({"type": "t", "data": n, "queue": "b"} for n in range(60)))
     await node.fail_all("b", lambda _: " " * (MIB - 100))
     await node.ask("GET /tasks/failures?queue=b", "GET /tasks?error=x&queue=b")
@@ -242,7 +249,7 @@ async def searches(node: Node) -> None:
         await node.ask(f"GET /tasks?text=7&queue={name}", f"GET /tasks?queue={name}")
     await node.fill("submit", [{"type": "t", "data": [1 / 3] * 7_000, "queue": "some"}] * 100)
     await node.ask("GET /tasks?text=7&queue=some", "GET /tasks?queue=some&limit=1")
-    await node.measure("delete by text", node.send("POST /tasks/delete", {"text": "77"}))
+    await node.measure("delete by text", node.delete({"text": "77", "queue": "some"}))
     await node.ask("GET /cluster/log?limit=1000&events=true", "GET /cluster/backup")
     for query in ("kind=failed", "queue=none", "queue=default"):
         await node.measure(f"events, {query}", node.follow(query))

@@ -85,9 +85,11 @@ def _stored_bytes(payload: bytes | None) -> int:
 
 def queues_fitting(queues: Iterable[QueueView]) -> int:
     """Count how many *queues*, taken in order, fit into one response."""
-    weights = (queue.settings.tenant_weights for queue in queues)
-    sizes = (
-        _AROUND_BYTES_MAX + sum(_text_bytes_max(tenant) + _HEADER_BYTES_MAX for tenant, _ in each)
-        for each in weights
-    )
-    return fitting_count(sizes, ANSWER_BYTES_MAX)
+    return fitting_count(map(_queue_bytes_max, queues), ANSWER_BYTES_MAX)
+
+
+def _queue_bytes_max(queue: QueueView) -> int:
+    # The tenants are measured as one text, because a page may have hundreds of thousands.
+    weights = dict(queue.settings.tenant_weights)
+    headers = 2 * _HEADER_BYTES_MAX * len(weights)
+    return _AROUND_BYTES_MAX + headers + _text_bytes_max("".join(weights))

@@ -99,3 +99,17 @@ async def test_a_refused_body_is_freed_before_its_error_reaches_the_loop() -> No
         await aside(refuse)
 
     assert not alive
+
+
+@pytest.mark.usefixtures("http")
+async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
+    weights = {f"tenant-{number}": 2 for number in range(1_000)}
+    async with Client(url) as client:
+        for number in range(10):
+            await client.set_queue(f"weighted-{number}", tenant_weights=weights)
+
+        with counting_steps() as steps:
+            queues = await client.queues()
+
+    assert sum(queue["settings"]["tenant_weights"] == weights for queue in queues) == 10
+    assert steps.most_in_one_turn < 10_000
