@@ -35,29 +35,51 @@ SAVINGS_FROM: Final = 4  # The first state machine version that saves units.
 
 
 class Saving(NamedTuple):
-    """A gate that is saved, and how many of its units the saver needs."""
+    """A gate that is saved, how many of its units the saver needs, and the saver."""
 
     gate: Gate
     units: int
+    saver: Task
 
 
-def saving_against(state: State, task: Task) -> Saving | None:
+def saving_against(state: State, task: Task, likely: Saving | None = None) -> Saving | None:
     """The saving that keeps *task* from starting; None if it may start.
 
-    *task* must wait in a sub-queue, and all its gates must admit it.
+    *task* must wait in a sub-queue, and all its gates must admit it. *likely* is a saving from the
+    same scheduler pass. It is tried first, because many tasks yield to the same saver.
     """
     if state.machine_version < SAVINGS_FROM:
         return None
-    for gate, share in state.flow.gates_of(task.kind):
-        units = 0
-        if gate.rate is not None or not gate.has_room(share + gate.largest):
-            for head in _first_lines(gate):
-                units = max(units, _saved_by_waiting(state, head, task, gate, share))
-        for suspects in state.ready.suspects:
-            units = max(units, _saved_by_suspect(state, suspects, gate, share))
-        if units:
-            return Saving(gate, units)
+    gates = state.flow.gates_of(task.kind)
+    if likely is not None and _applies(state, likely, task, _units_of(gates, likely.gate)):
+        return likely
+    for gate, share in gates:
+        is_scarce = gate.rate is not None or not gate.has_room(share + gate.largest)
+        lines = _first_lines(gate) if is_scarce else []
+        found = [(_saved_by_waiting(state, h, task, gate, share), h) for h in lines]
+        found += [(_saved_by_suspect(state, h, gate, share), h) for h in state.ready.suspects]
+        savings = [Saving(gate, units, _first(head)) for units, head in found if units]
+        if savings:
+            return min(savings, key=_by_saver)  # The order of *found* differs between nodes.
     return None
+
+
+def _applies(state: State, saving: Saving, task: Task, share: int) -> bool:
+    """Whether a saving that was found for another task holds for *task* too."""
+    head = saving.saver.kind.head
+    if not share or head is None or head.tasks.first is not saving.saver:
+        return False
+    return _saved_by_waiting(state, head, task, saving.gate, share) > 0
+
+
+def _by_saver(saving: Saving) -> int:
+    return saving.saver.turn
+
+
+def _first(head: Head) -> Task:
+    task = head.tasks.first
+    assert task is not None, "a task list must have a task"
+    return task
 
 
 def _first_lines(gate: Gate) -> list[Head]:
@@ -82,8 +104,7 @@ def _first_lines(gate: Gate) -> list[Head]:
 
 def _saved_by_waiting(state: State, head: Head, task: Task, gate: Gate, share: int) -> int:
     """How many units of *gate* the first task of *head* needs; 0 if *task* may pass it."""
-    saver = head.tasks.first
-    assert saver is not None, "a task list must have a task"
+    saver = _first(head)
     # Without a named limit, a task needs nothing that its competitors do not need as well.
     if not saver.kind.limits or not _is_ahead(saver, task):
         return 0
@@ -106,8 +127,7 @@ def _saved_by_waiting(state: State, head: Head, task: Task, gate: Gate, share: i
 
 def _saved_by_suspect(state: State, suspects: SubQueue, gate: Gate, share: int) -> int:
     """Like `_saved_by_waiting`, for a task whose worker was lost. It is ahead of all others."""
-    saver = suspects.tasks.first
-    assert saver is not None, "a sub-queue must have a task"
+    saver = _first(suspects)
     units = _units_of(state.flow.gates_of(saver.kind), gate)
     is_delayed = units > 1 and not gate.has_room(share + units)
     return units if is_delayed and _may_save(state, saver, suspects, gate) else 0

@@ -29,6 +29,9 @@ LEASES_MAX = 1_000
 AHEAD_BYTES_MAX: Final = 16 << 10
 AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
+# The task lists that are hidden in the current pass, each with the saving to which it yields.
+_Hidden = list[tuple[Head, savings.Saving]]
+
 
 def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
@@ -45,7 +48,7 @@ def match(state: State) -> None:
     token_max = state.newest_token + LEASES_MAX
     while fresh:
         token, units_left = state.newest_token, state.units_left
-        hidden: list[Head] = []
+        hidden: _Hidden = []
         sources = _sources(fresh)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
@@ -67,9 +70,9 @@ def match(state: State) -> None:
             return
 
 
-def _show_again(hidden: list[Head], to_check: dict[SubQueue | WorkerGroup, None]) -> None:
+def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -> None:
     """Show the task lists that have yielded, and add their sub-queues to *to_check*."""
-    for head in hidden:
+    for head, _ in hidden:
         head.is_yielding = False
         head.refresh()
         to_check[head.offered_in()] = None
@@ -92,7 +95,7 @@ def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | Worke
 
 
 def _serve_all(
-    state: State, sources: list[SubQueue | WorkerGroup], token_max: int, hidden: list[Head]
+    state: State, sources: list[SubQueue | WorkerGroup], token_max: int, hidden: _Hidden
 ) -> None:
     """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key."""
     sub_queues = [source.best() for source in sources]
@@ -110,7 +113,7 @@ def _serve_all(
             heappop(turns)
 
 
-def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: list[Head]) -> bool:
+def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:
     """Lease the sub-queue's first task, or end it if it has expired; False if it must wait.
 
     If the task's units are saved for another task, its list is hidden and added to *hidden*.
@@ -138,16 +141,16 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: list[Head]
     return True
 
 
-def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: list[Head]) -> bool:
+def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> bool:
     """If units that *task* needs are saved, hide it and the tasks behind it that need them too."""
-    saving = savings.saving_against(state, task)
+    saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
     if saving is None:
         return False
     head = sub_queue if saving.gate.siblings is None else task.kind.head
     assert head is not None, "a pending task must have a sub-queue or lane"
     head.is_yielding = True
     head.refresh()
-    hidden.append(head)
+    hidden.append((head, saving))
     return True
 
 

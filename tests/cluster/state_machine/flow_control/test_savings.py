@@ -68,6 +68,21 @@ def test_a_task_says_that_the_free_units_are_saved(driver):
     assert driver.machine.next_deadline().cluster_ms > driver.cluster_ms
 
 
+def test_tasks_of_many_types_yield_to_one_saver_unless_they_are_ahead_of_it(driver):
+    driver.limit("api", concurrency=4)
+    driver.limit("disk", concurrency=9)
+    driver.worker(slots=9)
+    driver.submit("s0", "s1", limits=ONE)
+    driver.submit("big", limits=THREE)
+    for type_ in "xyz":
+        driver.submit(type_, type=type_, limits=ONE)
+
+    driver.submit("other", limits=DISK)
+    driver.submit("urgent", type="u", limits=ONE, priority=9)
+
+    assert driver.running() == ["s0", "s1", "other", "urgent"]
+
+
 def test_tasks_without_the_limit_are_not_delayed(driver):
     fill(driver)
     driver.complete("s0")
