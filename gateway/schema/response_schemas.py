@@ -371,6 +371,7 @@ _SCHEDULE_MEMBERS: Mapping[str, Schema] = {
         **or_null(TIME),
         "description": "Due time of the run that is waiting for the previous task to end.",
     },
+    "backlog": {**COUNT, "description": "Number of missed runs that still wait to be caught up."},
     "last": or_null(
         object_of(
             at=TIME,

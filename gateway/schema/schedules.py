@@ -223,6 +223,7 @@ def schedule(view: ScheduleView) -> dict[str, object]:
         "note": view.note,
         "next": [timestamps.written(moment_ms) for moment_ms in _next(view)],
         "queued": timestamps.written(view.queued_ms),
+        "backlog": view.backlog,
         "last": last
         and {
             "at": timestamps.written(last.moment_ms),
