@@ -40,7 +40,7 @@ STATE_MACHINE = (
     *("scheduling.ready_tasks", "scheduling.scheduler", "scheduling.sub_queues"),
     *("scheduling.worker_groups", "scheduling.workers"),
     *("tasks.backoff", "tasks.bulk_operations", "tasks.cancel_and_retry", "tasks.dead_letters"),
-    "tasks.durations",
+    *("tasks.duplicates", "tasks.durations"),
     *("tasks.idempotency", "tasks.leases", "tasks.operations", "tasks.outcomes"),
     *("tasks.submissions", "tasks.suspects"),
     *(

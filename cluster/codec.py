@@ -92,6 +92,7 @@ OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
     (36, commands.NoteChange),
     (37, commands.CompleteBatch),
     (38, commands.SubmitEach),
+    (39, commands.SetKeyRetention),
 )
 
 
@@ -248,12 +249,12 @@ def _command(content: Any) -> Command[Any]:
         raise WireError(f"invalid command with op code {content[0]}: {error}") from error
 
 
-def _submit(tasks: tuple[Any, ...]) -> Submit:
-    return Submit(tuple([_new_task(task) for task in tasks]))
+def _submit(tasks: tuple[Any, ...], visible: tuple[str, ...] | None = None) -> Submit:
+    return Submit(tuple([_new_task(task) for task in tasks]), visible)
 
 
-def _submit_each(tasks: tuple[Any, ...]) -> SubmitEach:
-    return SubmitEach(tuple([_new_task(task) for task in tasks]))
+def _submit_each(tasks: tuple[Any, ...], visible: tuple[str, ...] | None = None) -> SubmitEach:
+    return SubmitEach(tuple([_new_task(task) for task in tasks]), visible)
 
 
 def _set_type_options(
@@ -337,7 +338,7 @@ def _submit_values(command: Submit | SubmitEach) -> tuple[Any, ...]:
             packed_kind, last_kind = _packed_kind(kind), kind
         extra_values = None if extras is None else values_of_extras(extras)
         tasks.append((id_, payload, packed_kind, delay_ms, run_at_ms, extra_values, key))
-    return (tasks,)
+    return (tasks,) if command.visible is None else (tasks, command.visible)
 
 
 def _array_header(length: int) -> bytes:

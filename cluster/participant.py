@@ -253,6 +253,7 @@ class Participant:
             clock=self._clock,
             membership_changes=self._membership_changes,
             upgrade=self._upgrade,
+            key_retention_ms=round(self.settings.idempotency_seconds * 1000),
         )
 
     def _snapshot_installed(self, place: Place) -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.cluster.raft.log import SEGMENT_BYTES
+from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import TlsFiles
 
@@ -42,6 +43,8 @@ class ReplicaSettings:
     # The memory quota for tasks, which takes effect when this node becomes the leader. None keeps
     # the current quota.
     memory_bytes_max: int | None = None
+    # How long idempotency keys are remembered. The leader's value applies.
+    idempotency_seconds: float = REMEMBERED_MS / 1000
     # The size of one log file. The log is deleted in whole files.
     segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log since the last snapshot exceeds either limit.

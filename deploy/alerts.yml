@@ -74,6 +74,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Tasks use {{ $value | humanizePercentage }} of their memory"
+      - alert: QuorateTasksEvicted
+        expr: max(increase(quorate_tasks_evicted_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Finished tasks are removed before their retention is over"
+      - alert: QuorateManyIdempotencyKeys
+        expr: >-
+          max(quorate_idempotency_keys / quorate_idempotency_keys_max) > 0.7
+          or max(quorate_idempotency_key_bytes / quorate_state_max_bytes) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Idempotency keys are close to filling the cluster"
       - alert: QuorateRequestsRefused
         expr: rate(quorate_problems_total{code=~"overloaded|connections_full"}[5m]) > 0
         for: 1m

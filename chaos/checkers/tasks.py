@@ -12,6 +12,7 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.cluster import codec
+from quorate.cluster.state_machine.commands import SetKeyRetention
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
 
@@ -96,20 +97,24 @@ def complete_once(evidence: Evidence) -> Verdict:
 
 
 def idempotent(evidence: Evidence) -> Verdict:
-    """Requests with the same idempotency key all get the same task, for a day."""
-    first: dict[str, Row] = {}
-    doubled: dict[str, tuple[Row, Row]] = {}
+    """Requests with the same idempotency key all get the same task, while it is kept.
+
+    Tokens for different queues do not share their keys.
+    """
+    first: dict[tuple[str, ...], Row] = {}
+    doubled: dict[tuple[str, ...], tuple[Row, Row]] = {}
     repeats = 0
     for row in evidence.rows:
-        key = row.args.get("idempotency_key") if row.f == "submit" else None
-        if key is None or row.type is not Type.OK:
+        name = row.args.get("idempotency_key") if row.f == "submit" else None
+        if name is None or row.type is not Type.OK:
             continue
+        key = (name, *row.args.get("token_queues", ()))
         earlier = first.setdefault(key, row)
         repeats += earlier is not row
         if earlier.value.get("id") != row.value.get("id"):
             doubled.setdefault(key, (earlier, row))
     if doubled:
-        forgets_from = _index_after_a_day(evidence)
+        forgets_from = _first_forgetting_index(evidence)
         doubled = {
             key: rows
             for key, rows in doubled.items()
@@ -122,15 +127,16 @@ def idempotent(evidence: Evidence) -> Verdict:
     return _held_of(repeats, "requests that repeated an idempotency key")
 
 
-def _index_after_a_day(evidence: Evidence) -> float:
-    """The first log index at which a key may be forgotten, because a clock has jumped ahead."""
+def _first_forgetting_index(evidence: Evidence) -> float:
+    """The first log index at which a key may be forgotten, after a clock jump or a new setting."""
     commands = {entry.index: entry.command for log in evidence.logs.values() for entry in log}
     earliest_ms = FOREVER
     for index, command in sorted(commands.items()):
         if command is not None:
-            wall_ms = codec.unpack_entry(command).wall_time_ms
-            earliest_ms = min(earliest_ms, wall_ms)
-            if wall_ms - earliest_ms >= REMEMBERED_MS:
+            entry = codec.unpack_entry(command)
+            earliest_ms = min(earliest_ms, entry.wall_time_ms)
+            kinds = {type(each) for group in entry.groups for each in group.commands}
+            if entry.wall_time_ms - earliest_ms >= REMEMBERED_MS or SetKeyRetention in kinds:
                 return index
     return FOREVER
 

@@ -84,7 +84,7 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
         for at, task in enumerate(asked.tasks):
             told = value.tasks[at] if is_ok else None
             reply = told and {"id": told.task_id, "duplicate": told.is_duplicate}
-            yield row("submit", _submitted(task), reply)
+            yield row("submit", _submitted(task, asked.visible), reply)
     elif type(asked) in _VERBS:
         args = {"id": asked.task_id}
         if isinstance(asked, Complete | Fail | Release):
@@ -96,8 +96,8 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
         yield row("task", {"id": asked.task_id, "stale": attempt.kind is Kind.STALE}, seen)
 
 
-def _submitted(task: NewTask) -> dict[str, Any]:
-    """The members of the HTTP request that would submit *task*."""
+def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:
+    """The members of the HTTP request that would submit *task*, and the queues of its token."""
     kind = task.kind
     args = {
         "id": task.id,
@@ -105,6 +105,7 @@ def _submitted(task: NewTask) -> dict[str, Any]:
         "queue": kind.queue,
         "priority": kind.priority,
         "idempotency_key": task.idempotency and task.idempotency.key,
+        "token_queues": visible and list(visible),
         "tenant": kind.tenant,
         "limits": dict(kind.limits) or None,
         "key": task.extras and task.extras.key,

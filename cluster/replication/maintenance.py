@@ -16,10 +16,11 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
-from quorate.cluster.state_machine.commands import Command, Resume, Suspend, Tick
+from quorate.cluster.state_machine.commands import Command, Resume, SetKeyRetention, Suspend, Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.idempotency import KEY_RETENTION_FROM
 
 logger = logging.getLogger(__name__)
 
@@ -44,6 +45,7 @@ class Maintenance:
         clock: MajorityClock,
         membership_changes: MembershipChanges,
         upgrade: Upgrade,
+        key_retention_ms: int,
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
@@ -52,6 +54,7 @@ class Maintenance:
         self._clock = clock
         self._membership_changes = membership_changes
         self._upgrade = upgrade
+        self._key_retention_ms = key_retention_ms
         self._loop = asyncio.get_running_loop()
         self._heard: dict[str, float] = {}  # The event-loop time of each node's last message.
         self._began = 0.0
@@ -82,6 +85,7 @@ class Maintenance:
             self._upgrade.decision()
             or self._clock.decision()
             or self._suspension(now)
+            or self._key_retention()
             or self._tick_if_quiet(now)
         )
         if decision is not None:
@@ -118,6 +122,13 @@ class Maintenance:
             heir,
         )
         self._driver.wake()
+
+    def _key_retention(self) -> SetKeyRetention | None:
+        """Put this node's retention of idempotency keys into the state, if that has another."""
+        is_set = self._machine.state.keys.retention_ms == self._key_retention_ms
+        if is_set or self._machine.version < KEY_RETENTION_FROM:
+            return None
+        return SetKeyRetention(self._key_retention_ms)
 
     def _tick_if_quiet(self, now: float) -> Tick | None:
         """Record cluster time in the log if tasks wait and nothing else writes entries.

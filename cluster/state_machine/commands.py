@@ -98,6 +98,9 @@ class Submit(Command[Submitted | Refused]):
 
     op: ClassVar[str] = "submit"
     tasks: tuple[NewTask, ...]
+    # The patterns of the queues that the submitter may see; None: all queues. The tasks of other
+    # queues never count as earlier tasks.
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +109,7 @@ class SubmitEach(Command[tuple[SubmittedTask | Refused, ...]]):
 
     op: ClassVar[str] = "submit"
     tasks: tuple[NewTask, ...]
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 4})  # As in `Submit`.
 
 
 class Registered(NamedTuple):
@@ -382,6 +386,17 @@ class SetCalendar(Command[Noted]):
 
     op: ClassVar[str] = "set_calendar"
     offset_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class SetKeyRetention(Command[Noted]):
+    """Set how long idempotency keys are remembered, including the keys that are stored already.
+
+    The leader proposes its own setting. Since state machine version 4.
+    """
+
+    op: ClassVar[str] = "set_key_retention"
+    retention_ms: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -248,6 +248,7 @@ _COMMANDS: Mapping[type[Command[Any]], Callable[[State, Any], Any]] = MappingPro
     {
         commands.Submit: submissions.submit,
         commands.SubmitEach: submissions.submit_each,
+        commands.SetKeyRetention: submissions.set_key_retention,
         commands.Register: workers.register,
         commands.Offer: workers.offer,
         commands.Heartbeat: workers.heartbeat,

@@ -115,8 +115,8 @@ def _keys(state: State) -> Iterator[str]:
     """Each idempotency key is in the index, and the keys are sorted by expiry time."""
     moments = []
     for remembered in state.keys:
-        moments.append(remembered.until_ms)
-        if state.keys.find(remembered.slot) is not remembered:
+        moments.append(remembered.created_ms)
+        if remembered not in state.keys.find(remembered.slot):
             yield f"the key of task {remembered.task_id} is missing from the index"
     if moments != sorted(moments):
         yield "the idempotency keys are not sorted by expiry time"

@@ -38,6 +38,11 @@ Version 4:
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
   and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
 - A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
+- Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
+- With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
+- Duplicates depend on the tenant and on the queues that the submitter may see, and the period of a
+  unique task ends when it is cancelled or deleted (`duplicates.py`).
+- The leader sets how long idempotency keys are kept, and refusals name them (`SetKeyRetention`).
 """
 
 from __future__ import annotations

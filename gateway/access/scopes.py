@@ -118,14 +118,20 @@ def _allowed_queue(replica: Replica, caller: Caller, kind: Kind) -> str:
 
 async def _check_command(replica: Replica, caller: Caller, command: Command[Any]) -> None:
     match command:
-        case commands.Register(queues=queues):
+        case commands.Register(worker_id=worker_id, queues=queues):
             for queue in queues:
                 caller.check_queue(queue, advice=". Choose the worker's queues with --queues")
+            worker = await _find(replica, queries.GetWorker(worker_id))
+            if worker is not None and not _sees_worker(caller, worker):
+                raise _in_use("id_conflict", worker_id)
         case commands.CompleteBatch(results=results):
             for task_id, _, _ in results:
                 await check_task(replica, caller, task_id)
-        case queue_commands.ActOnTasks(filter=wanted):
+        case queue_commands.ActOnTasks(operation_id=operation_id, filter=wanted):
             caller.check_queue(wanted.queue)
+            operation = await _find(replica, queries.GetOperation(operation_id))
+            if operation is not None and not _sees_queue_of(caller, operation):
+                raise _in_use("operation_conflict", operation_id)
         case _:
             await _check_named(replica, caller, command)
 

@@ -1,4 +1,4 @@
-"""Adds the caller's name to commands, to record who issued them."""
+"""Adds the caller's name to commands, and its queues to submissions."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.commands import Command, Signed, Submit, SubmitEach
 from quorate.cluster.state_machine.machine import SIGNED_FROM
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 from quorate.gateway.access.callers import Caller
 
 R = TypeVar("R")
@@ -29,18 +31,20 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     submissions get the name, because old nodes cannot read a `Signed` command.
     """
     if isinstance(command, (Submit, SubmitEach)):
-        return cast("Command[R]", _signed_tasks(command, caller.name))
+        visible = caller.queues if rules >= SCOPES_FROM else None
+        return cast("Command[R]", _signed_tasks(command, caller.name, visible))
     if rules < SIGNED_FROM or isinstance(command, _OF_WORKERS):
         return command
     return Signed(command, caller.name)
 
 
-def _signed_tasks(command: Submit | SubmitEach, name: str) -> Command[Any]:
+def _signed_tasks(command: Submit | SubmitEach, name: str, visible: Patterns) -> Command[Any]:
     return type(command)(
         tuple(
             [
                 new._replace(extras=(new.extras or NO_EXTRAS)._replace(submitted_by=name))
                 for new in command.tasks
             ]
-        )
+        ),
+        visible,
     )

@@ -23,9 +23,11 @@ from prometheus_client.registry import Collector
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView, ListLimits
+from quorate.cluster.state_machine.memory.sizes import KEY_BYTES
 from quorate.cluster.state_machine.queries import Count, ListDurations, ListQueues, QueueView
 from quorate.cluster.state_machine.schedules.queries import CountSchedules, ScheduleCounts
 from quorate.cluster.state_machine.tasks.durations import BOUNDS_MS, DurationsRow, Plain
+from quorate.cluster.state_machine.tasks.idempotency import KEYS_MAX, Keys
 from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import STALE
@@ -186,10 +188,26 @@ async def _state_metrics(service: Service) -> list[Metric]:
             counts.slots_blocked,
         ),
         *_queue_metrics(queues, by_status, service.replica.cluster_now_ms()),
+        *_key_metrics(service.replica.machine.state.keys),
         *_limit_metrics(limits),
         *_schedule_metrics(schedules),
         *_duration_metrics(durations),
     ]
+
+
+def _key_metrics(keys: Keys) -> Iterator[Metric]:
+    yield _gauge("idempotency_keys", "Idempotency keys that are remembered.", len(keys))
+    yield _gauge("idempotency_keys_max", "Maximum number of idempotency keys.", KEYS_MAX)
+    yield _gauge(
+        "idempotency_key_bytes",
+        "The part of state_bytes that idempotency keys take.",
+        len(keys) * KEY_BYTES,
+    )
+    yield _gauge(
+        "idempotency_key_retention_seconds",
+        "How long an idempotency key is remembered.",
+        keys.retention_ms / 1000,
+    )
 
 
 def _limit_metrics(limits: Iterable[LimitView]) -> Iterator[Metric]:
@@ -294,6 +312,11 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
     for kind, count in service.watching.told.items():
         events.add_metric([kind], count)
     yield events
+    yield _counter(
+        "tasks_evicted",
+        "Finished tasks that were removed before their retention was over, to free memory.",
+        service.watching.evictions.count,
+    )
     yield _gauge("event_readers", "Clients that are reading /events.", len(service.readers))
     yield from _response_metrics(measures)
     yield _histogram(

@@ -142,7 +142,7 @@ QUEUE_ROUTES: tuple[Route, ...] = (
             response_schemas.CHANGED_SCHEDULE,
             also=(201,),
             body=schedule_bodies.SCHEDULE,
-            problems=("upgrade_pending", "schedules_full", "cluster_full"),
+            problems=("upgrade_pending", "id_conflict", "schedules_full", "cluster_full"),
         ),
         roles=(Role.OPERATE,),
     ),

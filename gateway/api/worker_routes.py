@@ -34,7 +34,7 @@ WORKER_ROUTES: tuple[Route, ...] = (
             response_schemas.SESSION,
             status=201,
             body=worker_bodies.REGISTRATION,
-            problems=("worker_lost",),
+            problems=("worker_lost", "id_conflict"),
         ),
         roles=(Role.WORK,),
     ),

@@ -20,6 +20,7 @@ from typing import Protocol
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.gateway.server.evictions import Evictions
 
 _log = logging.getLogger(__name__)
 
@@ -78,6 +79,7 @@ class Watching:
         self._is_closed = False
         self.told = Counter(dict.fromkeys(EVENT_KINDS, 0))  # The number of events of each kind.
         self.flows: Counter[tuple[str | None, str]] = Counter()  # Event counts by queue and kind.
+        self.evictions = Evictions()
         # Events up to this log index are not counted, because they are replayed after a restart.
         self._counted_after = float("inf")
 
@@ -114,11 +116,14 @@ class Watching:
     def _count(self, events: Sequence[Event]) -> None:
         if events and events[0].index <= self._counted_after:
             events = [event for event in events if event.index > self._counted_after]
+        removed = self.told["removed"]
         for key, equal in groupby(map(_queue_and_kind, events)):
             count = len(list(equal))
             self.told[key[1]] += count
             if key[1] in _FLOWS:
                 self.flows[key] += count
+        if self.told["removed"] > removed:
+            self.evictions.hear(event for event in events if event.kind == "removed")
 
     def take_flows(self) -> Counter[tuple[str | None, str]]:
         """Return how many tasks of each queue were submitted and completed since the last call."""

@@ -57,7 +57,7 @@ KINDS: Mapping[str, Kind] = {
     "not_acceptable": Kind(406, "No supported format matches the Accept header"),
     "request_timeout": Kind(408, "The request body did not arrive in time"),
     "lease_lost": Kind(409, "The lease is no longer valid"),
-    "id_conflict": Kind(409, "The id is in use by a task with a different body"),
+    "id_conflict": Kind(409, "The id is already in use"),
     "not_cancellable": Kind(409, "The task has already ended"),
     "not_retryable": Kind(409, "Only failed, cancelled or expired tasks can be retried"),
     "not_removable": Kind(409, "The task is not a dead letter"),

@@ -124,7 +124,8 @@ META = Field(
 IDEMPOTENCY_KEY = Field(
     "idempotency_key",
     field_types.text(characters_max=255),
-    "Resubmitting the same key and body within 24 hours returns the existing task.",
+    "Resubmitting the same key and body returns the existing task. By default, a key is "
+    "remembered for 24 hours. It matches only in the queues that the token may see.",
 )
 
 ARGUMENT = Field(
@@ -197,13 +198,13 @@ UNIQUE = Field(
     "Skip the submission if an equal task exists. The value says which tasks count: `waiting` "
     "ones, `unfinished` ones, or those submitted within the given number of seconds. If the "
     "submission is skipped, the response shows the existing task. Tasks are equal if they have the "
-    "same type, queue and data.",
+    "same type, queue, tenant and data. A period ends when its task is cancelled or deleted.",
 )
 UNIQUE_KEY = Field(
     "unique_key",
     field_types.text(characters_max=255),
-    "For `unique`, tasks with the same `unique_key` are equal, even if their type, queue or "
-    "data differ.",
+    "For `unique`, tasks with the same `unique_key` are equal, even if their type, queue, "
+    "tenant or data differ. It matches only in the queues that the token may see.",
 )
 
 SUBMISSION = Shape(

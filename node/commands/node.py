@@ -11,6 +11,7 @@ import click
 from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ELECTION_SECONDS, LOG_BYTES, SCRUB_SECONDS, ReplicaSettings
+from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
@@ -118,6 +119,14 @@ from quorate.node.runtime import run
     help="Seconds without a heartbeat after which a worker loses its tasks.",
 )
 @option(
+    "--idempotency-seconds",
+    variable="QUORATE_IDEMPOTENCY_SECONDS",
+    type=Number(1, SECONDS_MAX),
+    default=REMEMBERED_MS / 1000,
+    show_default=True,
+    help="Seconds for which an idempotency key is remembered.",
+)
+@option(
     "--election-seconds",
     variable="QUORATE_ELECTION_SECONDS",
     type=Number(0.05, SECONDS_MAX),
@@ -150,7 +159,10 @@ def node(*, node_id: str, log_level: str, **options: Any) -> int:
 
 
 # The options that are passed on unchanged, as the fields of `ReplicaSettings` with the same names.
-_REPLICA_OPTIONS = ("snapshot_bytes", "scrub_seconds", "lease_seconds", "election_seconds")
+_REPLICA_OPTIONS = (
+    *("snapshot_bytes", "scrub_seconds"),
+    *("lease_seconds", "idempotency_seconds", "election_seconds"),
+)
 
 
 def _settings(

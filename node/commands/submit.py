@@ -62,7 +62,7 @@ class NotTaken(Exception):
 )
 @click.option(
     "--idempotency-key",
-    help="Submitting the same key again within 24 hours creates no new task.",
+    help="Submitting the same key again (within 24 hours, by default) creates no new task.",
 )
 @click.option("--key", help="Tasks of a queue that have the same key run one at a time, in order.")
 @click.option(

@@ -170,6 +170,17 @@ async def test_the_leaders_memory_bound_is_every_nodes(cluster: MakeCluster) -> 
         assert replica.machine.state.memory_bytes_max == 5_000_000
 
 
+async def test_the_leaders_retention_of_idempotency_keys_is_every_nodes(cluster):
+    nodes = await cluster(3, idempotency_seconds=90)
+
+    async def is_set():
+        return {each.machine.state.keys.retention_ms for each in nodes.replicas.values()} == {
+            90_000
+        }
+
+    await wait_until(is_set, what="every node to have the setting", timeout_seconds=10)
+
+
 async def test_without_a_majority_nothing_handed_over_is_called_certain(
     cluster: MakeCluster,
 ) -> None:

@@ -20,6 +20,10 @@ tests:
       - {series: 'quorate_disk_too_slow{instance="a"}', values: "0x90"}
       - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0 1x89"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "60x90"}
+      - {series: 'quorate_tasks_evicted_total{instance="a"}', values: "4x90"}
+      - {series: 'quorate_idempotency_keys{instance="a"}', values: "60x90"}
+      - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x90"}
+      - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "40x90"}
       - {series: 'quorate_state_max_bytes{instance="a"}', values: "100x90"}
       - {series: 'quorate_problems_total{instance="a", code="overloaded"}', values: "5x90"}
       - {series: 'quorate_problems_total{instance="a", code="not_found"}', values: "0+9x90"}
@@ -60,6 +64,10 @@ tests:
       - {series: 'quorate_disk_too_slow{instance="a"}', values: "1x30"}
       - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0x20 1x9"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "80x30"}
+      - {series: 'quorate_tasks_evicted_total{instance="a"}', values: "0+1x30"}
+      - {series: 'quorate_idempotency_keys{instance="a"}', values: "80x30"}
+      - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x30"}
+      - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "60x30"}
       - {series: 'quorate_state_max_bytes{instance="a"}', values: "100x30"}
       - {series: 'quorate_state_bytes{instance="b"}', values: "80x30"}
       - {series: 'quorate_state_max_bytes{instance="b"}', values: "100x30"}
@@ -102,6 +110,8 @@ tests:
           - {labels: '{alertname="QuorateDiskTooSlow"}', value: 1}
           - {labels: '{alertname="QuorateLeaderDiskSlow"}', value: 1}
           - {labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1}
+          - {labels: '{alertname="QuorateTasksEvicted"}', value: 1}
+          - {labels: '{alertname="QuorateManyIdempotencyKeys"}', value: 1}
           - {labels: '{alertname="QuorateRequestsRefused"}', value: 1}
           - {labels: '{alertname="QuorateBackupOld"}', value: 1}
           - {labels: '{alertname="QuorateNoWorkers"}', value: 1}

@@ -6,14 +6,14 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
+from quorate.cluster.state_machine.commands import Noted, SetKeyRetention
 from quorate.cluster.state_machine.flow_control import keys, overruns, savings, usage
 from quorate.cluster.state_machine.flow_control.gates import Gate
 from quorate.cluster.state_machine.flow_control.shares import Tenant
-from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.snapshot import flow_control
-from quorate.cluster.state_machine.tasks import outcomes, transitions
+from quorate.cluster.state_machine.tasks import duplicates, outcomes, transitions
 
 PROFILE = "limited"
 
@@ -82,7 +82,34 @@ def _tenants_flooded(stack: ExitStack) -> None:
 
 @planted("unique-tasks-repeated", removes="a unique task is submitted once", profile=PROFILE)
 def _unique_tasks_repeated(stack: ExitStack) -> None:
-    replace(stack, UniqueTasks, "find", constant(None))
+    replace(stack, duplicates, "find_equal", constant(None))
+
+
+@planted(
+    "tenants-deduplicated", removes="tasks of different tenants are no duplicates", profile=PROFILE
+)
+def _tenants_deduplicated(stack: ExitStack) -> None:
+    replace(stack, duplicates, "stored_scope", constant(None))
+
+
+@planted(
+    "periods-outlive-tasks",
+    removes="a cancelled or deleted task has no duplicates",
+    profile=PROFILE,
+)
+def _periods_outlive_tasks(stack: ExitStack) -> None:
+    replace(stack, duplicates, "task_removed", constant(None))
+    replace(stack, duplicates, "_is_cancelled", constant(False))
+
+
+@planted("hidden-names-match", removes="names match only in visible queues", profile=PROFILE)
+def _hidden_names_match(stack: ExitStack) -> None:
+    replace(stack, duplicates, "matches", constant(True))
+
+
+@planted("keys-kept-too-long", removes="a key matches only while it is kept", profile=PROFILE)
+def _keys_kept_too_long(stack: ExitStack) -> None:
+    replace_command(stack, SetKeyRetention, constant(Noted(is_news=False)))
 
 
 @planted("limits-lost-in-snapshots", removes="a snapshot holds the limits", profile=PROFILE)

@@ -17,7 +17,13 @@ from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
 from quorate.cluster.state_machine.scheduling.worker_groups import by_seat
 from quorate.cluster.state_machine.snapshot import reader
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import bulk_operations, outcomes, submissions, type_options
+from quorate.cluster.state_machine.tasks import (
+    bulk_operations,
+    duplicates,
+    outcomes,
+    submissions,
+    type_options,
+)
 from quorate.cluster.state_machine.tasks.operations import Operation, OperationKind
 
 PROFILE = "steered"
@@ -100,7 +106,7 @@ def _purge_loses_interest(stack: ExitStack) -> None:
     "keys-not-remembered", removes="requests with one idempotency key get one task", profile=PROFILE
 )
 def _keys_not_remembered(stack: ExitStack) -> None:
-    replace(stack, submissions, "_remember", constant(None))
+    replace(stack, duplicates, "remember_key", constant(None))
 
 
 @planted("keys-lost-in-snapshots", removes="a snapshot holds the idempotency keys", profile=PROFILE)

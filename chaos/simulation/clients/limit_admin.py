@@ -1,11 +1,20 @@
-"""Simulated administrators of limits: they change limits and the settings of queues."""
+"""Simulated administrators of limits: they change limits and the settings of queues.
+
+They also submit tasks whose names collide, as users with tokens for different queues would.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import (
+    Cancel,
+    Command,
+    SetKeyRetention,
+    Submit,
+)
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.flow_control.records import (
@@ -13,16 +22,22 @@ from quorate.cluster.state_machine.flow_control.records import (
     LimitSettings,
     QueueSettings,
     Rate,
+    UniqueAmong,
 )
-from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
+from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE, Idempotency, NewTask, Unique
+from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 
 
 class LimitAdmin(Client):
     """One administrator, who makes random changes."""
 
     pause_seconds = 0.3
+    _tasks = 0
 
     async def run(self) -> None:
+        await asyncio.gather(self._change_limits(), self._choose_names())
+
+    async def _change_limits(self) -> None:
         while not self.knows(FLOW_CONTROL_FROM):
             await self.rest(self.pause_seconds)
         for name in LIMITS:
@@ -32,6 +47,31 @@ class LimitAdmin(Client):
             name, queue = self.dice.choice(LIMITS), self.dice.choice(QUEUES)
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
             await self._send(self.dice.choice((*commands * 4, DeleteLimit(name))))
+
+    async def _choose_names(self) -> None:
+        while not self.knows(SCOPES_FROM):
+            await self.rest(self.pause_seconds)
+        while True:
+            await self.rest(self.pause_seconds)
+            task = self._named_task()
+            await self._send(Submit((task,), visible=(task.kind.queue,)))
+            if self.dice.random() < 0.3:
+                await self._send(Cancel(task.id))
+            if self.dice.random() < 0.05:
+                # The leader soon restores its own setting, but the older keys are gone by then.
+                await self._send(SetKeyRetention(1_000))
+
+    def _named_task(self) -> NewTask:
+        self._tasks += 1
+        roll = self.dice
+        name: dict[str, Any] = roll.choice(
+            (
+                {"idempotency": Idempotency("shared", b"body")},
+                {"unique": Unique(b"shared", UniqueAmong.RECENT, 3_000, in_queue=False)},
+            )
+        )
+        task_id, queue = f"{self.name}-{self._tasks}", roll.choice(QUEUES)
+        return NewTask.of(task_id, "echo", b"", "text/plain", queue=queue, delay_ms=500, **name)
 
     async def _send(self, command: Command[Any]) -> None:
         await self.write_until_known(lambda _tag: command)

@@ -46,6 +46,14 @@ class _Submitted(NamedTuple):
     key: str | None
     unique: Unique | None
 
+    @property
+    def identity(self) -> tuple[object, ...] | None:
+        """Unique tasks with the same identity are equal for every submitter."""
+        if self.unique is None:
+            return None
+        tenant = self.kind.tenant if self.unique.in_queue else None
+        return self.kind.queue, self.unique.digest, self.unique.in_queue, tenant
+
 
 class _Share(NamedTuple):
     """How many units of a limit a task uses, and how many the limit allows."""
@@ -69,11 +77,11 @@ class FlowPromises:
         self._running: dict[str, _Submitted] = {}
         self._going = GoingRuns()
         self._timed_out: dict[int | None, _Submitted] = {}  # The task of each overrun, by token.
-        # The ids of unfinished unique tasks, grouped by queue and digest.
-        self._unfinished: defaultdict[tuple[str, bytes], list[str]] = defaultdict(list)
-        # When a task was last submitted, by queue and digest. Only for tasks that must be unique
+        # The ids of unfinished unique tasks, by identity.
+        self._unfinished: defaultdict[object, list[str]] = defaultdict(list)
+        # Which task was last submitted and when, by identity. Only for tasks that must be unique
         # within a time period.
-        self._recent: dict[tuple[str, bytes], int] = {}
+        self._recent: dict[object, tuple[str, int]] = {}
         # For each rate limit, the times at which its tasks started.
         self._starts: defaultdict[tuple[str | None, ...], list[int]] = defaultdict(list)
         # The pending tasks in the order of their arrival, and whether each is still in that place.
@@ -143,7 +151,10 @@ class FlowPromises:
         if event.status == "pending" and not has_ended:
             self._pending[task.id] = event.kind != "released"
         if task.unique is not None:
-            unfinished = self._unfinished[task.kind.queue, task.unique.digest]
+            unfinished = self._unfinished[task.identity]
+            is_withdrawn = event.kind in ("cancelled", "removed")
+            if is_withdrawn and self._recent.get(task.identity, ("", 0))[0] == task.id:
+                del self._recent[task.identity]
             if has_ended and task.id in unfinished:
                 unfinished.remove(task.id)
             elif not has_ended and task.id not in unfinished:
@@ -163,7 +174,7 @@ class FlowPromises:
         unique = new.unique
         if unique is None:
             return
-        key = new.kind.queue, unique.digest
+        key = new.identity
         others = self._unfinished[key]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
@@ -171,13 +182,13 @@ class FlowPromises:
             yield "a unique task is submitted once", f"{new.id} is equal to {others}"
         if unique.among is UniqueAmong.RECENT:
             now_ms = self._machine.wall_time_ms
-            since_ms = now_ms - self._recent.get(key, -unique.period_ms)
+            since_ms = now_ms - self._recent.get(key, ("", -unique.period_ms))[1]
             if since_ms < unique.period_ms:
                 yield (
                     "a unique task is submitted once",
                     f"{new.id} duplicates a task from {since_ms} ms ago",
                 )
-            self._recent[key] = now_ms
+            self._recent[key] = new.id, now_ms
 
     def _check_savings(self, task: _Submitted) -> Iterator[Finding]:
         """Check that a starting task leaves room for an earlier one that needs several units.

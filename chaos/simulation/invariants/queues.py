@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
@@ -21,12 +22,8 @@ from quorate.cluster.state_machine.commands import (
     Drain,
     Draining,
     Heartbeat,
-    Refusal,
-    Refused,
     Register,
     Resume,
-    Submit,
-    Submitted,
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -44,7 +41,7 @@ from quorate.cluster.state_machine.tasks.operations import OperationKind
 
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
-DAY_MS = 86_400_000  # How long finished tasks and idempotency keys are kept.
+DAY_MS = 86_400_000  # How long finished tasks are kept.
 WAITING = (
     *(TaskStatus.SCHEDULED, TaskStatus.BLOCKED),
     *(TaskStatus.PENDING, TaskStatus.RETRYING),
@@ -59,13 +56,6 @@ _CHANGED_BY = {
 _STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.
 # These kinds of events do not count as a change to the task.
 _NO_CHANGE = ("ready", "progress", "cancel_requested")
-
-
-class _Known(NamedTuple):
-    """The first submission with an idempotency key."""
-
-    body: bytes
-    task_id: str
 
 
 class _Entry(NamedTuple):
@@ -134,11 +124,10 @@ class Promises:
         self._drained: set[str] = set()
         # Maps each worker of a suspended (silent) node to that node.
         self._silent: dict[str, str] = {}
-        self._keys: dict[str, _Known] = {}
-        self._keys_since_ms: dict[str, int] = {}  # When each idempotency key was first used.
         self._begun: dict[str, _Begun] = {}
         self._places: dict[str, _LastSeen] = {}
         self._losses = Losses(machine)
+        self._duplicates = DuplicatePromises(machine)
         self._types = TypePromises(machine)
         self._schedules = SchedulePromises(machine)
         self._flow = FlowPromises(machine)
@@ -156,11 +145,10 @@ class Promises:
     def after(self, index: int, answered: Answered, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the entry at *index*."""
         for command, reply in answered:
-            if isinstance(reply, Started) and isinstance(command, _STARTING):
-                if not reply.is_duplicate:
-                    self._begun[command.operation_id] = _Begun(command, index)
-            elif isinstance(command, Submit):
-                yield from self._submitted(command, reply)
+            is_new = isinstance(reply, Started) and not reply.is_duplicate
+            if is_new and isinstance(command, _STARTING):
+                self._begun[command.operation_id] = _Begun(command, index)
+        yield from self._duplicates.after(answered, events)
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)
         yield from self._flow.after(answered, events)
@@ -178,38 +166,6 @@ class Promises:
                 (self._paused.add if reply.is_paused else self._paused.discard)(reply.queue)
             elif isinstance(reply, Draining) and isinstance(command, Drain):
                 self._drained.add(command.worker_id)
-
-    # Idempotency keys.
-
-    def _submitted(self, command: Submit, reply: Submitted | Refused) -> Iterator[Finding]:
-        """Check that submissions with the same idempotency key have the same body and task id."""
-        if isinstance(reply, Refused):
-            if reply.refusal is Refusal.IDEMPOTENCY_CONFLICT and not self._is_conflict(command):
-                yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
-            return
-        for task, answer in zip(command.tasks, reply.tasks, strict=True):
-            if task.idempotency is None:
-                continue
-            key, body = task.idempotency
-            self._forget_key(key)
-            self._keys_since_ms.setdefault(key, self._machine.wall_time_ms)
-            known = self._keys.setdefault(key, _Known(body, answer.task_id))
-            if known != (body, answer.task_id):
-                later = f"a later submission with body {body!r} returned task {answer.task_id}"
-                yield "one key, one task", f"key {key!r} was first used for {known}, but {later}"
-
-    def _is_conflict(self, command: Submit) -> bool:
-        bodies: dict[str, bytes] = {key: known.body for key, known in self._keys.items()}
-        keyed = [task.idempotency for task in command.tasks if task.idempotency is not None]
-        return any(bodies.setdefault(key, body) != body for key, body in keyed)
-
-    def _forget_key(self, key: str) -> None:
-        """Forget the idempotency key *key* if it is at least a day old.
-
-        Its age is measured on the state machine's clock, even if that clock was wrong.
-        """
-        if self._is_a_day_old(self._keys_since_ms.get(key)):
-            del self._keys[key], self._keys_since_ms[key]
 
     def _is_a_day_old(self, since_ms: int | None) -> bool:
         return since_ms is not None and self._machine.wall_time_ms - since_ms >= DAY_MS

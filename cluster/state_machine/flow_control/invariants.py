@@ -8,7 +8,12 @@ from collections.abc import Iterator
 from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
 from quorate.cluster.state_machine.flow_control.limit_registry import by_timer
 from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
-from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueKey, unique_key
+from quorate.cluster.state_machine.flow_control.unique_tasks import (
+    Submission,
+    UniqueKey,
+    scope_of,
+    unique_key,
+)
 from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED, Task, key_of
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import State
@@ -150,13 +155,17 @@ def _tenants(state: State) -> Iterator[str]:
 
 def _unique(state: State) -> Iterator[str]:
     """The index of unfinished unique tasks matches the task table."""
-    expected: defaultdict[UniqueKey, dict[str, Task]] = defaultdict(dict)
+    expected: defaultdict[UniqueKey, dict[str, dict[str, Task]]] = defaultdict(dict)
     for space in state.spaces.values():
         for task in space.tasks.values():
             unique = None if task.extras is None else task.extras.unique
             if unique is not None and not task.status.is_final:
-                expected[unique_key(task.kind, unique)][task.id] = task
+                by_scope = expected[unique_key(task.kind, unique)]
+                by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
     if state.unique_tasks.unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
-    if {each.key: each for each in state.unique_tasks} != state.unique_tasks.recent:
+    recent: defaultdict[UniqueKey, dict[str | None, Submission]] = defaultdict(dict)
+    for each in state.unique_tasks:
+        recent[each.key][each.scope] = each
+    if recent != state.unique_tasks.recent:
         yield "the list of recent submissions does not match the table"

@@ -1,17 +1,19 @@
-"""Unique tasks: submitting a duplicate returns the existing task instead of adding a new one.
+"""The index of unique tasks. `tasks/duplicates.py` decides which of them a submission duplicates.
 
 Uniqueness is checked only at submission. A later status change, such as a retry, is therefore never
 refused because an equal task exists.
+
+Tasks with the same `UniqueKey` are told apart by their *scope*: the tenant if they are unique
+within a queue, and otherwise the queue. The scope is not part of the digest, so digests are the
+same in all releases.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.model import PROCESSING, SharedKind, Task
+from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.new_task import Kind, Unique
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -26,70 +28,86 @@ class Submission(NamedTuple):
     task_id: str
     created_ms: int  # Wall time.
     until_ms: int  # Wall time at which this record expires.
+    scope: str | None = None  # None if the record was made before state machine version 4.
 
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The values to store. Older releases can read them if there is no scope."""
+        return self[:-1] if self.scope is None else self
 
-_by_number = attrgetter("number")
+    def is_of(self, task: Task) -> bool:
+        """Whether this is the submission of *task*. A later task may have reused the id."""
+        return self.task_id == task.id and self.created_ms == task.created.wall_ms
 
 
 def unique_key(kind: Kind | SharedKind, unique: Unique) -> UniqueKey:
-    """The deduplication key. Tasks with the same key count as equal."""
+    """The deduplication key. Only tasks with the same key can count as equal."""
     return kind.namespace, kind.queue if unique.in_queue else "", unique.digest
 
 
-def _by_end(submission: Submission) -> tuple[int, UniqueKey]:
-    return submission.until_ms, submission.key
+def scope_of(kind: Kind | SharedKind, unique: Unique) -> str:
+    """The scope of a unique task. It is "" for a task without a tenant."""
+    return (kind.tenant or "") if unique.in_queue else kind.queue
+
+
+def _by_end(submission: Submission) -> tuple[int, UniqueKey, bool, str]:
+    return submission.until_ms, submission.key, submission.scope is None, submission.scope or ""
 
 
 class UniqueTasks:
-    """The index of unique tasks, in which new submissions are checked for duplicates."""
+    """The unfinished unique tasks and the recent submissions, by key and scope."""
 
     __slots__ = ("_ends", "recent", "unfinished")
 
     def __init__(self) -> None:
-        # Each inner dict maps task ids to tasks.
-        self.unfinished: dict[UniqueKey, dict[str, Task]] = {}
-        self.recent: dict[UniqueKey, Submission] = {}
+        # Each innermost dict maps task ids to tasks.
+        self.unfinished: dict[UniqueKey, dict[str, dict[str, Task]]] = {}
+        self.recent: dict[UniqueKey, dict[str | None, Submission]] = {}
         self._ends: Ordered[Submission] = Ordered(_by_end)
+
+    def __len__(self) -> int:
+        """The number of recent submissions."""
+        return len(self._ends)
 
     def __iter__(self) -> Iterator[Submission]:
         """The recent submissions, in the order in which their records expire."""
         return iter(self._ends)
 
-    def find(self, kind: Kind, unique: Unique, now_ms: int) -> str | None:
-        """The id of the earlier task that a new task would duplicate, if there is one."""
-        key = unique_key(kind, unique)
-        since_ms = now_ms - unique.period_ms
-        if unique.among is UniqueAmong.RECENT:
-            recent = self.recent.get(key)
-            if recent is not None and recent.created_ms > since_ms:
-                return recent.task_id
-        equal = [
-            task
-            for task in self.unfinished.get(key, {}).values()
-            if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
-            and not (unique.among is UniqueAmong.WAITING and task.status is PROCESSING)
-        ]
-        return max(equal, key=_by_number).id if equal else None
-
     def opened(self, task: Task, unique: Unique) -> None:
         """Record that a unique task was submitted or is retried."""
-        self.unfinished.setdefault(unique_key(task.kind, unique), {})[task.id] = task
+        by_scope = self.unfinished.setdefault(unique_key(task.kind, unique), {})
+        by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
 
     def ended(self, task: Task, unique: Unique) -> None:
         """Record that a unique task has ended."""
-        key = unique_key(task.kind, unique)
-        tasks = self.unfinished[key]
-        del tasks[task.id]
-        if not tasks:
+        key, scope = unique_key(task.kind, unique), scope_of(task.kind, unique)
+        by_scope = self.unfinished[key]
+        del by_scope[scope][task.id]
+        if not by_scope[scope]:
+            del by_scope[scope]
+        if not by_scope:
             del self.unfinished[key]
+
+    def find(self, key: UniqueKey, scope: str | None) -> Submission | None:
+        """The recent submission with this key and scope."""
+        by_scope = self.recent.get(key)
+        return None if by_scope is None else by_scope.get(scope)
 
     def remember(self, submission: Submission) -> None:
         """Store *submission*, so that its duplicates are detected until it expires."""
-        former = self.recent.get(submission.key)
+        former = self.find(submission.key, submission.scope)
         if former is not None:
             self._ends.remove(former)
-        self.recent[submission.key] = submission
+        self.recent.setdefault(submission.key, {})[submission.scope] = submission
         self._ends.add(submission)
+
+    def forget(self, submission: Submission) -> None:
+        """Remove a submission record."""
+        self._ends.remove(submission)
+        by_scope = self.recent[submission.key]
+        del by_scope[submission.scope]
+        if not by_scope:
+            del self.recent[submission.key]
 
     def next_ms(self) -> int | None:
         """The wall time at which the next submission record expires."""
@@ -101,6 +119,5 @@ class UniqueTasks:
         first = self._ends.first
         if first is None or first.until_ms > now_ms:
             return False
-        self._ends.remove(first)
-        del self.recent[first.key]
+        self.forget(first)
         return True

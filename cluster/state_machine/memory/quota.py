@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import SharedKind, Task, by_turn
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.tasks.idempotency import KEY_RETENTION_FROM
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
@@ -23,6 +24,8 @@ _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # stored.
 _PARTS_DETAILED: Final = 4
 _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
+# A refusal names the keys if they take more than one in this many bytes of the unfinished tasks.
+_NAMED_PARTS: Final = 4
 
 
 def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
@@ -51,8 +54,27 @@ def claim_bytes(state: State, need: int, *, what: str) -> Refused | None:
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {max(0, left):,} are left of the {most:,} that "
-        "all tasks may take (memory_bytes_max): try again when some have ended",
+        f"all tasks may take (memory_bytes_max): {_advice(state, unended)}",
     )
+
+
+def _advice(state: State, unended: int) -> str:
+    """What to do when the memory is full. Keys are named if they take much of it."""
+    keys, periods = len(state.keys), len(state.unique_tasks)
+    size = sizes.KEY_BYTES * max(keys, periods)
+    if state.machine_version < KEY_RETENTION_FROM or size * _NAMED_PARTS <= unended:
+        return "try again when some have ended"
+    if keys >= periods:
+        what, remedy = f"{keys:,} idempotency keys", shorter_retention(state)
+    else:
+        what, remedy = f"the periods of {periods:,} unique tasks", "use shorter periods"
+    return f"{what} take {size:,} bytes; try again when some have expired, or {remedy}"
+
+
+def shorter_retention(state: State) -> str:
+    """The advice for a cluster that has too many idempotency keys."""
+    seconds = state.keys.retention_ms // 1_000
+    return f"keep keys for less than {seconds:,} s (--idempotency-seconds)"
 
 
 def unended_bytes_max(memory_bytes_max: int) -> int:
@@ -154,7 +176,7 @@ def bytes_used(state: State) -> int:
         + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
         + sizes.MOMENT_BYTES * len(moments)
         + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
-        + sizes.KEY_BYTES * (len(state.keys) + len(state.unique_tasks.recent))
+        + sizes.KEY_BYTES * (len(state.keys) + len(state.unique_tasks))
         + sum([sizes.type_options_bytes(options) for _, options in state.type_options.items()])
         + sum(map(sizes.schedule_bytes, state.schedules))
     )

@@ -81,6 +81,7 @@ class Loader:
             "lost": self._lost,
             "paused": self._paused,
             "operations": self._operations,
+            "key_retention": partial(setattr, self._machine.state.keys, "retention_ms"),
             "keys": self._keys,
             "type_options": self._type_options,
             "schedule_counts": self._schedule_counts,
@@ -245,7 +246,8 @@ class Loader:
 
     def _keys(self, *rows: tuple[Any, ...]) -> None:
         for row in rows:
-            self._machine.state.keys.add(Remembered(*row))
+            key = Remembered.of_plain(row)
+            self._machine.state.keys.add(key._replace(queue=self._one(key.queue)))
 
     def _type_options(self, *named: tuple[str, tuple[Any, ...]]) -> None:
         for namespace, values in named:

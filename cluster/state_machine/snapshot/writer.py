@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.snapshot.format import (
     form_of,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
 from quorate.cluster.state_machine.tasks.operations import Operation
 
 # The maximum number of records per section. A record's index in its section must fit in one byte.
@@ -67,8 +68,10 @@ def _contents(machine: StateMachine) -> Iterator[tuple[Any, ...]]:
     yield from _rows("lost", state.lost)
     for operations in _batches(state.operations):
         yield "operations", *map(attrgetter(*form.fields[Operation]), operations)
-    yield from _rows("keys", state.keys)
-    yield from _rows("submissions", state.unique_tasks)
+    if state.keys.retention_ms != REMEMBERED_MS:
+        yield "key_retention", state.keys.retention_ms
+    yield from _rows("keys", (each.plain for each in state.keys))
+    yield from _rows("submissions", (each.plain for each in state.unique_tasks))
     yield from _rows("last_turns", flow_control.last_turns(state))
     yield from _rows("yielded", map(_source, state.groups.yielded))
     for sources in _batches(state.groups.fresh):

@@ -182,7 +182,7 @@ def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None
 
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(
     {
-        OperationKind.PURGE: _Scan(_waiting, transitions.remove),
+        OperationKind.PURGE: _Scan(_waiting, transitions.delete),
         OperationKind.RETRY_DEAD: _Scan(_dead, cancel_and_retry.begin_anew),
     }
 )

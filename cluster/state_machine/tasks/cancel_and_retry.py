@@ -62,7 +62,7 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
             f"task {task.id} is {task.status}: only a dead letter is removed",
         )
 
-    transitions.remove(state, task)
+    transitions.delete(state, task)
     return Removed(task.id)
 
 

@@ -94,7 +94,7 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         ),
         OperationKind.CANCEL: Action(_is_cancellable, _cancel),
         OperationKind.DELETE: Action(
-            lambda task: task.status is not PROCESSING, transitions.remove
+            lambda task: task.status is not PROCESSING, transitions.delete
         ),
     }
 )

@@ -1,8 +1,11 @@
-"""Idempotency keys, which are remembered for a day, even if their task is removed earlier.
+"""Idempotency keys, which are remembered for a fixed time, even if their task is removed earlier.
 
 A submission with a known key and the same body is a duplicate and returns the original task. A
 submission with a known key and a different body is refused as a conflict. Keys are never evicted
 early. When too many are stored, submissions with new keys are refused (`submissions.py`).
+
+Submitters who cannot see each other's queues may use the same key (`duplicates.py`), so a key can
+have several records.
 """
 
 from __future__ import annotations
@@ -10,11 +13,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from hashlib import blake2b
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.sharded_dict import Table
 
-REMEMBERED_MS = 86_400_000  # How long a key is remembered after the submission, in wall time.
+# How long a key is remembered after the submission, in wall time, unless `SetKeyRetention` has set
+# another time.
+REMEMBERED_MS = 86_400_000
+KEY_RETENTION_FROM = 4  # The first state machine version with `SetKeyRetention`.
 KEYS_MAX = 1_000_000  # The maximum number of keys across all namespaces.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
@@ -25,17 +31,32 @@ class Remembered(NamedTuple):
     slot: str  # A hash of namespace and key, because `Table` needs evenly distributed ids.
     body: bytes  # A digest of the submission, made by the gateway.
     task_id: str
-    until_ms: int  # Wall time at which the key is forgotten.
+    created_ms: int  # Wall time.
+    queue: str | None = None  # The task's queue; None before state machine version 4.
+
+    @classmethod
+    def of_plain(cls, values: tuple[Any, ...]) -> Remembered:
+        """The inverse of `plain`."""
+        slot, body, task_id, until_ms, *queue = values
+        return cls(slot, body, task_id, until_ms - REMEMBERED_MS, *queue)
+
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The values to store. As in older releases, the time is that of the default expiry."""
+        values: tuple[Any, ...] = (*self[:3], self.created_ms + REMEMBERED_MS)
+        return values if self.queue is None else (*values, self.queue)
 
 
 class Keys:
     """All remembered keys, oldest first."""
 
-    __slots__ = ("_by_slot", "in_order")
+    __slots__ = ("_by_slot", "_later", "in_order", "retention_ms")
 
     def __init__(self) -> None:
-        self._by_slot: Table[Remembered] = Table()
+        self._by_slot: Table[Remembered] = Table()  # The oldest record of each key.
+        self._later: dict[str, list[Remembered]] = {}  # The others. Few keys have any.
         self.in_order: deque[Remembered] = deque()
+        self.retention_ms = REMEMBERED_MS  # A change applies to the stored keys as well.
 
     def __len__(self) -> int:
         return len(self.in_order)
@@ -43,21 +64,36 @@ class Keys:
     def __iter__(self) -> Iterator[Remembered]:
         return iter(self.in_order)
 
-    def find(self, slot: str) -> Remembered | None:
-        """The submission under this key, if it is remembered."""
-        return self._by_slot.get(slot)
+    def find(self, slot: str) -> list[Remembered]:
+        """The submissions under this key, oldest first."""
+        oldest = self._by_slot.get(slot)
+        return [] if oldest is None else [oldest, *self._later.get(slot, [])]
 
     def add(self, remembered: Remembered) -> None:
-        """Add a key. It must not expire before any key that is already stored."""
-        self._by_slot[remembered.slot] = remembered
+        """Add a key. It must not be older than any key that is already stored."""
+        if self._by_slot.get(remembered.slot) is None:
+            self._by_slot[remembered.slot] = remembered
+        else:
+            self._later.setdefault(remembered.slot, []).append(remembered)
         self.in_order.append(remembered)
+
+    def next_ms(self) -> int | None:
+        """The wall time at which the oldest key expires."""
+        return self.in_order[0].created_ms + self.retention_ms if self.in_order else None
 
     def forget_due(self, now_ms: int) -> Remembered | None:
         """If the oldest key has expired, remove it and return it."""
-        if not self.in_order or self.in_order[0].until_ms > now_ms:
+        until_ms = self.next_ms()
+        if until_ms is None or until_ms > now_ms:
             return None
         forgotten = self.in_order.popleft()
-        del self._by_slot[forgotten.slot]
+        later = self._later.get(forgotten.slot)
+        if later is None:
+            del self._by_slot[forgotten.slot]
+            return forgotten
+        self._by_slot[forgotten.slot] = later.pop(0)
+        if not later:
+            del self._later[forgotten.slot]
         return forgotten
 
 

@@ -7,8 +7,10 @@ from typing import Final
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import (
+    Noted,
     Refusal,
     Refused,
+    SetKeyRetention,
     Submit,
     SubmitEach,
     Submitted,
@@ -16,11 +18,7 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.flow_control import keys
 from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.flow_control.unique_tasks import (
-    Submission,
-    UniqueKey,
-    unique_key,
-)
+from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
 from quorate.cluster.state_machine.new_task import (
@@ -29,16 +27,12 @@ from quorate.cluster.state_machine.new_task import (
     NewTask,
     kind_as_submitted,
 )
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import transitions
-from quorate.cluster.state_machine.tasks.idempotency import (
-    KEYS_MAX,
-    REMEMBERED_MS,
-    Remembered,
-    slot_of,
-)
+from quorate.cluster.state_machine.tasks import duplicates, transitions
+from quorate.cluster.state_machine.tasks.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 
 SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
 
@@ -49,26 +43,38 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     """Add the new tasks. Tasks that already exist are left unchanged.
 
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
-    with a different body; IDEMPOTENCY_FULL when too many idempotency keys are stored; QUEUE_FULL
-    when a queue would get longer than its settings allow; CLUSTER_FULL when the new tasks exceed
-    the memory quota.
+    with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
+    keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
+    when the new tasks exceed the memory quota.
     """
-    return _submit(state, command.tasks)
+    return _submit(state, command.tasks, command.visible)
 
 
 def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
     """Accept or refuse each task separately, as if each had its own `Submit` command."""
-    together = _submit(state, command.tasks)
+    together = _submit(state, command.tasks, command.visible)
     if isinstance(together, Submitted):
         return together.tasks
-    replies = [_submit(state, (new,)) for new in command.tasks]
+    replies = [_submit(state, (new,), command.visible) for new in command.tasks]
     return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
 
 
-def _submit(state: State, news: tuple[NewTask, ...]) -> Submitted | Refused:
+def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
+    """Set how long idempotency keys are kept. Keys that are older are then removed."""
+    is_set = state.keys.retention_ms == command.retention_ms
+    if is_set or state.machine_version < KEY_RETENTION_FROM:
+        return Noted(is_news=False)
+    state.keys.retention_ms = command.retention_ms
+    return Noted(is_news=True)
+
+
+def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
     if state.type_options.bytes_used:
         news = state.type_options.apply(news)
-    are_new = _find_new(state, news)
+    if visible is not None:
+        # The tasks of one command must find each other, whatever the patterns say.
+        visible += tuple(dict.fromkeys([new.kind.queue for new in news]))
+    are_new = _find_new(state, news, visible)
     if isinstance(are_new, Refused):
         return are_new
 
@@ -78,7 +84,7 @@ def _submit(state: State, news: tuple[NewTask, ...]) -> Submitted | Refused:
         replies = [_new(SubmittedTask, (task.id, task.status, False)) for task in tasks]
     else:
         results = [
-            (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new)
+            (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new, visible)
             for new, is_new in zip(news, are_new, strict=True)
         ]
         scheduler.match(state)
@@ -89,7 +95,7 @@ def _submit(state: State, news: tuple[NewTask, ...]) -> Submitted | Refused:
     return _new(Submitted, (tuple(replies),))
 
 
-def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
+def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> list[bool] | Refused:
     """Find out which tasks are new and reserve memory for them, or refuse the whole command.
 
     If a task's idempotency key is already stored, the key alone decides whether the task is a
@@ -97,8 +103,8 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
     """
     are_new = []
     by_id: dict[tuple[str, str], NewTask] = {}  # The new tasks that were found so far.
-    by_slot: dict[str, bytes] = {}
-    unique: dict[UniqueKey, None] = {}
+    bodies: dict[tuple[str, str], bytes] = {}  # By namespace and new idempotency key.
+    unique: dict[tuple[UniqueKey, str | None], None] = {}
     kind = None
     has_settings = False
     for new in tasks:
@@ -108,60 +114,69 @@ def _find_new(state: State, tasks: tuple[NewTask, ...]) -> list[bool] | Refused:
             space = state.space(namespace)
             has_settings = has_settings or bool(space.queues.with_settings)
         if new.idempotency is not None:
-            slot = slot_of(namespace, new.idempotency.key)
-            remembered = state.keys.find(slot)
-            body = by_slot.get(slot) if remembered is None else remembered.body
+            body = _earlier_body(state, namespace, new.idempotency, bodies, visible)
             if body == new.idempotency.body:
                 are_new.append(False)
                 continue
             if body is not None:
                 return _key_conflict(new.idempotency.key)
-            by_slot[slot] = new.idempotency.body
-        task_id = new.id
-        key = (namespace, task_id)
-        known = space.tasks.get(task_id) or by_id.get(key)
-        if known is None and _has_equal(state, new, unique):
+        key = (namespace, new.id)
+        known = space.tasks.get(new.id) or by_id.get(key)
+        if known is None and _has_equal(state, new, unique, visible):
             are_new.append(False)
             continue
         if known is None:
             by_id[key] = new
-        elif not _is_same(new, known):
-            return Refused(
-                Refusal.ID_CONFLICT, f"task {task_id} is known with another body: use another id"
-            )
+        elif (conflict := _id_conflict(new, known, visible)) is not None:
+            return conflict
         are_new.append(known is None)
-    if by_slot and len(state.keys) + len(by_slot) > KEYS_MAX:
-        return _keys_full()
+    if bodies and len(state.keys) + len(bodies) > KEYS_MAX:
+        return _keys_full(state)
     added = list(by_id.values())
-    remembered_keys = len(by_slot) + (_newly_remembered(state, added) if unique else 0)
+    remembered_keys = len(bodies) + (_newly_remembered(state, added) if unique else 0)
     refused = _over_length(state, added) if has_settings else None
     return refused or quota.claim(state, added, keys=remembered_keys) or are_new
 
 
-def _has_equal(state: State, new: NewTask, earlier: dict[UniqueKey, None]) -> bool:
+def _earlier_body(
+    state: State,
+    namespace: str,
+    idempotency: Idempotency,
+    earlier: dict[tuple[str, str], bytes],
+    visible: Patterns,
+) -> bytes | None:
+    """The body for which a key is stored, or was used earlier in this command."""
+    remembered = duplicates.find_key(state, namespace, idempotency, visible)
+    body = earlier.get((namespace, idempotency.key)) if remembered is None else remembered.body
+    if body is None:
+        earlier[namespace, idempotency.key] = idempotency.body
+    return body
+
+
+def _has_equal(
+    state: State, new: NewTask, earlier: dict[tuple[UniqueKey, str | None], None], visible: Patterns
+) -> bool:
     """Whether *new* duplicates a unique task that is stored or comes earlier in this command."""
     unique = None if new.extras is None else new.extras.unique
     if unique is None:
         return False
-    key = unique_key(new.kind, unique)
-    if key in earlier or state.unique_tasks.find(new.kind, unique, state.now.wall_ms) is not None:
+    identity = duplicates.identity_of(state, new.kind, unique)
+    if identity in earlier or duplicates.find_equal(state, new.kind, unique, visible) is not None:
         return True
     # Record this new task, so that later tasks in the command are compared with it.
-    earlier[key] = None
+    earlier[identity] = None
     return False
 
 
 def _newly_remembered(state: State, tasks: Iterable[NewTask]) -> int:
     """How many new records in `unique_tasks.recent` these tasks need."""
-    recent = state.unique_tasks.recent
-    keys = dict.fromkeys(
-        unique_key(new.kind, new.extras.unique)
-        for new in tasks
-        if new.extras is not None
-        and new.extras.unique is not None
-        and new.extras.unique.among is UniqueAmong.RECENT
-    )
-    return len([key for key in keys if key not in recent])
+    count = 0
+    for new in tasks:
+        unique = None if new.extras is None else new.extras.unique
+        if unique is not None and unique.among is UniqueAmong.RECENT:
+            scope = duplicates.stored_scope(state, new.kind, unique)
+            count += state.unique_tasks.find(unique_key(new.kind, unique), scope) is None
+    return count
 
 
 def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
@@ -182,26 +197,32 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
     return None
 
 
-def _known(state: State, new: NewTask) -> tuple[str, Task | None, bool]:
+def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
     """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
     task_id = new.id
     namespace = new.kind.namespace
     unique = None if new.extras is None else new.extras.unique
     if unique is not None and state.task(namespace, task_id) is None:
-        task_id = state.unique_tasks.find(new.kind, unique, state.now.wall_ms) or task_id
+        task_id = duplicates.find_equal(state, new.kind, unique, visible) or task_id
     if new.idempotency is not None:
-        remembered = state.keys.find(slot_of(new.kind.namespace, new.idempotency.key))
+        remembered = duplicates.find_key(state, namespace, new.idempotency, visible)
         if remembered is None:
-            _remember(state, new.kind.namespace, task_id, new.idempotency)
+            duplicates.remember_key(state, new.kind, task_id, new.idempotency)
         else:
             task_id = remembered.task_id
-    return task_id, state.task(namespace, task_id), True
+    task = state.task(namespace, task_id)
+    # If the task was removed, a task in a hidden queue may have reused its id.
+    is_shown = task is not None and matches(visible, task.kind.queue)
+    return task_id, task if is_shown else None, True
 
 
-def _remember(state: State, namespace: str, task_id: str, idempotency: Idempotency) -> None:
-    slot = slot_of(namespace, idempotency.key)
-    until_ms = state.now.wall_ms + REMEMBERED_MS
-    state.keys.add(Remembered(slot, idempotency.body, task_id, until_ms))
+def _id_conflict(new: NewTask, known: Task | NewTask, visible: Patterns) -> Refused | None:
+    """Return a refusal unless *new* repeats *known*, an earlier task with the same id."""
+    if not matches(visible, known.kind.queue):
+        return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
+    if _is_same(new, known):
+        return None
+    return Refused(Refusal.ID_CONFLICT, f"task {new.id} is known with another body: use another id")
 
 
 def _key_conflict(key: str) -> Refused:
@@ -211,11 +232,13 @@ def _key_conflict(key: str) -> Refused:
     )
 
 
-def _keys_full() -> Refused:
+def _keys_full(state: State) -> Refused:
+    advice = "try again later, or without one"
+    if state.machine_version >= KEY_RETENTION_FROM:
+        advice += f", or {quota.shorter_retention(state)}"
     return Refused(
         Refusal.IDEMPOTENCY_FULL,
-        f"{KEYS_MAX} idempotency keys are remembered, which is the limit: "
-        "try again later, or without one",
+        f"{KEYS_MAX} idempotency keys are remembered, which is the limit: {advice}",
     )
 
 
@@ -288,7 +311,7 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     now = state.now
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:
-        _remember(state, kind.namespace, task_id, idempotency)
+        duplicates.remember_key(state, new.kind, task_id, idempotency)
     is_dated = False
     if delay_ms > 0 and run_at_ms is None:
         run_at_ms = now.wall_ms + delay_ms
@@ -318,7 +341,5 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     state.task_opened(task)
     unique = None if extras is None else extras.unique
     if unique is not None and unique.among is UniqueAmong.RECENT:
-        key = unique_key(new.kind, unique)
-        until_ms = now.wall_ms + unique.period_ms
-        state.unique_tasks.remember(Submission(key, task_id, now.wall_ms, until_ms))
+        duplicates.remember_unique(state, new.kind, task_id, unique)
     return task

@@ -94,7 +94,7 @@ def next_wall_ms(state: State) -> int | None:
     if state.schedules.timers.first is not None:
         next_ms = _earlier(next_ms, due_moments.next_ms(state))
     if state.keys.in_order:
-        next_ms = _earlier(next_ms, state.keys.in_order[0].until_ms)
+        next_ms = _earlier(next_ms, state.keys.next_ms())
     if state.unique_tasks.recent:
         next_ms = _earlier(next_ms, state.unique_tasks.next_ms())
     return next_ms
@@ -211,7 +211,7 @@ def _forget_operation(state: State) -> bool:
 
 
 def _forget_key(state: State) -> bool:
-    """Forget an idempotency key that has been kept for a day."""
+    """Forget an idempotency key whose retention is over."""
     if not state.keys.in_order or state.keys.forget_due(state.now.wall_ms) is None:
         return False
     state.bytes_used -= sizes.KEY_BYTES

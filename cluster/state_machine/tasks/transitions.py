@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.model import (
     turn_of,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import duplicates
 
 
 def run_of(state: State, task: Task) -> Run:
@@ -234,12 +235,19 @@ def expire(state: State, task: Task) -> None:
     finish(state, task, TaskStatus.EXPIRED)
 
 
-def remove(state: State, task: Task, *, why: str | None = None) -> None:
-    """Remove a task that is not running.
+def delete(state: State, task: Task) -> None:
+    """Remove a task that is not running, at a user's request."""
+    duplicates.task_removed(state, task, is_deleted=True)
+    _remove(state, task, None)
 
-    *why* is the reason to record in the event. It is None if a user requested the removal or the
-    task's retention period has ended.
-    """
+
+def remove(state: State, task: Task, *, why: str | None = None) -> None:
+    """Remove an ended task, because its retention period is over or for the reason *why*."""
+    duplicates.task_removed(state, task, is_deleted=False)
+    _remove(state, task, why)
+
+
+def _remove(state: State, task: Task, why: str | None) -> None:
     space = task.kind.space
     queue = task.kind.home
     _leave(state, task)

@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.queue_commands import PauseChanged, Removed, Started
 from tests.cluster.state_machine.reference_records import (
     WAITING,
+    KnownKey,
     KnownOperation,
     KnownTask,
     KnownWorker,
@@ -33,7 +34,7 @@ from tests.cluster.state_machine.reference_records import (
     kind_of,
     run_at_of,
 )
-from tests.cluster.state_machine.reference_rules import HOUR_MS, Rules
+from tests.cluster.state_machine.reference_rules import Rules
 
 
 class Reference(Rules):
@@ -63,40 +64,66 @@ class Reference(Rules):
         return reply
 
     def submit(self, command):
-        refusal = self.refusal_of(command.tasks)
+        visible = command.visible and [*command.visible, *map(self.queue_of, command.tasks)]
+        refusal = self.refusal_of(command.tasks, visible)
         if refusal is not None:
             return refusal
         taken = []
         for new in command.tasks:
             key = new.idempotency
-            if key is not None and key.key in self.keys:
-                task_id = self.keys[key.key][1]
-                taken.append((task_id, self.tasks.get(task_id), True))
+            if key is not None and (used := self.uses_of(key, visible)):
+                task_id = [each.task_id for each in used if each.body == key.body][-1]
+                task = self.tasks.get(task_id)
+                is_hidden = task and visible and task.kind.queue not in visible
+                taken.append((task_id, None if is_hidden else task, True))
                 continue
-            if key is not None:
-                self.keys[key.key] = key.body, new.id, self.wall_ms + 24 * HOUR_MS
             is_known = new.id in self.tasks
-            taken.append((new.id, self.tasks.get(new.id) or self.take_in(new), is_known))
+            task = self.tasks.get(new.id) or self.take_in(new)
+            if key is not None:
+                queue = task.kind.queue if self.version >= 4 else None
+                self.keys.append(KnownKey(*key, new.id, self.wall_ms, queue))
+            taken.append((new.id, task, is_known))
         self.match()
         return Submitted(tuple(SubmittedTask(i, t and t.status, known) for i, t, known in taken))
 
-    def refusal_of(self, tasks):
-        keys = {key: body for key, (body, _, _) in self.keys.items()}
+    def queue_of(self, new):
+        return kind_of(new, self.options.get(new.kind.type)).queue
+
+    def uses_of(self, key, visible):
+        """The earlier uses of an idempotency key that a submitter may see."""
+
+        def is_seen(use):
+            task = self.tasks.get(use.task_id)
+            queue = use.queue or (task and task.kind.queue)
+            return not visible or (queue in visible if queue else use.body == key.body)
+
+        return [use for use in self.keys if use.key == key.key and is_seen(use)]
+
+    def refusal_of(self, tasks, visible):
+        keys = {}
         bodies = {task.new.id: body_of(task.new, task.created_ms) for task in self.tasks.values()}
         for new in tasks:
             if new.idempotency is not None:
                 key, digest = new.idempotency
-                if key in keys and keys[key] != digest:
-                    return Refusal.IDEMPOTENCY_CONFLICT
-                if key in keys:
+                used = [use.body for use in self.uses_of(new.idempotency, visible)]
+                if earlier := used or keys.get(key):
+                    if digest not in earlier:
+                        return Refusal.IDEMPOTENCY_CONFLICT
                     continue
-                keys[key] = digest
-            created_ms = self.tasks[new.id].created_ms if new.id in self.tasks else self.wall_ms
-            body = body_of(new, created_ms)
-            if bodies.setdefault(new.id, body) != body:
+                keys[key] = [digest]
+            known = self.tasks.get(new.id)
+            body = body_of(new, known.created_ms if known else self.wall_ms)
+            is_hidden = known and visible and known.kind.queue not in visible
+            if bodies.setdefault(new.id, body) != body or is_hidden:
                 return Refusal.ID_CONFLICT
-        is_more = len(keys) > len(self.keys) or len(bodies) > len(self.tasks)
+        is_more = keys or len(bodies) > len(self.tasks)
         return Refusal.CLUSTER_FULL if is_more and self.is_refused else None
+
+    def set_key_retention(self, command):
+        is_news = self.version >= 4 and command.retention_ms != self.key_retention_ms
+        if is_news:
+            self.key_retention_ms = command.retention_ms
+        return Noted(is_news)
 
     def take_in(self, new):
         run_at_ms = run_at_of(new, self.wall_ms)

@@ -123,6 +123,17 @@ class KnownOperation:
     finished_ms: int | None = None
 
 
+@dataclass
+class KnownKey:
+    """One use of an idempotency key."""
+
+    key: str
+    body: bytes
+    task_id: str
+    created_ms: int
+    queue: str | None  # It is recorded since version 4.
+
+
 class Known:
     """All tasks, workers, queues, keys and operations."""
 
@@ -139,8 +150,8 @@ class Known:
         self.tasks: dict[str, KnownTask] = {}
         self.workers: dict[str, KnownWorker] = {}
         self.operations: dict[str, KnownOperation] = {}
-        # For each idempotency key: the body, the task id and the expiry time.
-        self.keys: dict[str, tuple[bytes, str, int]] = {}
+        self.keys: list[KnownKey] = []
+        self.key_retention_ms = 86_400_000
         self.options: dict[str, TypeOptions] = {}  # By type.
         # The workers that reported an outcome in this log entry. Only they may prefetch tasks.
         self.reporting: list[KnownWorker] = []

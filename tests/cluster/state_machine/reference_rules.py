@@ -26,7 +26,7 @@ class Rules(Suspects):
             for operation in self.operations.values()
             if operation.finished_ms + HOUR_MS > self.cluster_ms
         }
-        self.keys = {key: kept for key, kept in self.keys.items() if kept[2] > self.wall_ms}
+        self.keys = [k for k in self.keys if k.created_ms + self.key_retention_ms > self.wall_ms]
         if self.version >= 4:
             self.end_reservations()
         self.match()

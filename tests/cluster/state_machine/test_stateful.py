@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.commands import (
     Report,
     Retry,
     SetCalendar,
+    SetKeyRetention,
     Submit,
     Tick,
     Ticked,
@@ -139,6 +140,16 @@ class Clients(RuleBasedStateMachine):
     @rule(command=SUBMISSIONS)
     def submit_what_is_new(self, command):
         self.do(Submit(tuple(new._replace(id=f"{self.index}-{new.id}") for new in command.tasks)))
+
+    @precondition(lambda self: self.reference.version >= 4)
+    @rule(command=SUBMISSIONS)
+    def submit_with_a_limited_token(self, command):
+        new = command.tasks[0]
+        self.do(Submit((new,), visible=(new.kind.queue,)))
+
+    @rule(retention_ms=st.sampled_from((300, 10_000, 48 * 3_600_000)))
+    def set_key_retention(self, retention_ms):
+        self.do(SetKeyRetention(retention_ms))
 
     @precondition(lambda self: self.reference.tasks)
     @rule(some=SOME)

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.commands import (
     Resume,
     Retry,
     SetCalendar,
+    SetKeyRetention,
     SetTypeOptions,
     Signed,
     Submit,
@@ -119,8 +120,11 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     is_newest = machine.version >= 3
     ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
     submit = SubmitEach if is_newest and index > 40 and index % 2 else Submit
+    tasks = tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3)))
+    visible = rng.choice((None, (tasks[0].kind.queue,))) if machine.version >= 4 else None
     draws: tuple[tuple[int, Command[Any]], ...] = (
-        (30, submit(tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3))))),
+        (30, submit(tasks, visible)),
+        (int(machine.version >= 4), SetKeyRetention(rng.choice((5_000, 86_400_000)))),
         (14, register(rng, worker_id, machine.version)),
         (20, Offer(worker_id, index, rng.randint(0, 4), rng.random() < 0.6, ahead=ahead)),
         (10, Heartbeat(worker_id, tokens, node)),
@@ -251,10 +255,10 @@ def new_task(rng: random.Random, number: int, machine: StateMachine) -> NewTask:
         "left_out": rng.choice((0, 0b1111111111)),
         "argument": rng.choice((None, "url")),
         "tenant": rng.choice((None, None, "a", "b")),
-        "limits": rng.choice(((), (), (("api", 1),))),
+        "limits": rng.choice(((), (), (("api", 1),), (("api", 2),))),
         "key": rng.choice((None, None, None, "k")),
         "holds_key": rng.random() < 0.1,
-        "unique": among and Unique(bytes([number % 3]), among, 3_000),
+        "unique": among and Unique(bytes([number % 3]), among, 3_000, number % 4 > 0),
     }
     return NewTask.of(
         f"task{number}",

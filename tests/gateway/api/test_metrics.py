@@ -99,6 +99,18 @@ async def test_the_numbers_are_those_of_what_happened(
     assert grew("log_bytes") > 0
 
 
+async def test_idempotency_keys_are_counted(http, queue):
+    before = await scraped(http)
+
+    task = {"type": "t", "data": None, "queue": queue, "idempotency_key": queue}
+    async with http.post("/tasks", json=task):
+        after = await scraped(http)
+
+    assert after.of("idempotency_keys") - before.of("idempotency_keys") == 1
+    assert after.of("idempotency_key_bytes") - before.of("idempotency_key_bytes") == 500
+    assert after.of("idempotency_key_retention_seconds") == 86_400
+
+
 async def test_limits_and_what_is_in_use_of_them_are_shown(
     http: aiohttp.ClientSession, queue: str
 ) -> None:

@@ -62,8 +62,18 @@ def new_task(rng, number):
         limits=rng.choice(((), (), (("l", 1),), (("l", 2),), (("l", 1), ("m", 1)))),
         key=key,
         holds_key=key is not None and rng.random() < 0.3,
-        unique=None if among is None else Unique(rng.choice((b"1", b"2")), among, 2_000),
+        unique=among and Unique(rng.choice((b"1", b"2")), among, 2_000, rng.random() < 0.6),
     )
+
+
+def is_equal(new, task, visible):
+    """Whether a stored task has the same identity as a new unique task."""
+    unique, other = new.extras.unique, task.extras and task.extras.unique
+    if not other or (other.digest, other.in_queue) != (unique.digest, unique.in_queue):
+        return False
+    if unique.in_queue:
+        return (task.kind.queue, task.kind.tenant) == (new.kind.queue, new.kind.tenant)
+    return visible is None or task.kind.queue in visible
 
 
 class JudgedDriver(FlowDriver):
@@ -92,7 +102,7 @@ class History:
         self.rng = random.Random(seed)
         self.driver = JudgedDriver()
         self.count = 0
-        # The newest task that is unique for a period of time, by queue and digest.
+        # The newest task that is unique for a period of time, by its identity.
         self.recent = {}
 
     def step(self):
@@ -108,33 +118,37 @@ class History:
         for _ in range(self.rng.randint(1, 4)):
             self.count += 1
             new = new_task(self.rng, self.count)
-            equal = self.equal_to(new)
-            reply = self.driver.do(Submit((new,))).tasks[0]
+            visible = self.rng.choice((None, (new.kind.queue,)))
+            equal = self.equal_to(new, visible)
+            reply = self.driver.do(Submit((new,), visible)).tasks[0]
             assert reply == SubmittedTask(equal or new.id, reply.status, equal is not None)
             unique = new.extras and new.extras.unique
             if equal is None and unique and unique.among is UniqueAmong.RECENT:
-                self.recent[new.kind.queue, unique.digest] = new.id, self.driver.wall_ms
+                owner = new.kind.tenant if unique.in_queue else None
+                task = self.driver.machine.state.task("default", new.id)
+                self.recent[new.kind.queue, unique.digest, unique.in_queue, owner] = task
 
-    def equal_to(self, new):
+    def equal_to(self, new, visible):
         """The id of the task that counts as equal to a new one."""
         unique = new.extras and new.extras.unique
         if not unique:
             return None
         since_ms = self.driver.wall_ms - unique.period_ms
+        # In these histories, only a deletion removes a task.
+        tasks = self.driver.machine.state.space("default").tasks
+        equal = [task for task in tasks.values() if is_equal(new, task, visible)]
+        if unique.among is UniqueAmong.RECENT:
+            equal = [task for task in equal if task.created.wall_ms > since_ms]
+            latest = [task.id for task in self.recent.values()]
+            recent = [task for task in equal if task.id in latest and task.status != "cancelled"]
+            if recent:
+                return max(recent, key=lambda task: (task.created.wall_ms, task.id)).id
         unfinished = [
             task
-            for task in self.driver.machine.state.space("default").tasks.values()
+            for task in equal
             if not task.status.is_final
             and (unique.among is not UniqueAmong.WAITING or task.status != "processing")
-            and (unique.among is not UniqueAmong.RECENT or task.created.wall_ms > since_ms)
-            and task.extras is not None
-            and task.extras.unique is not None
-            and task.extras.unique.digest == unique.digest
-            and task.kind.queue == new.kind.queue
         ]
-        recent, created_ms = self.recent.get((new.kind.queue, unique.digest), (None, 0))
-        if unique.among is UniqueAmong.RECENT and created_ms > since_ms:
-            return recent
         return max(unfinished, key=lambda task: task.number).id if unfinished else None
 
     def join(self):

@@ -1,0 +1,148 @@
+"""Checks the answers to submissions: which of them are duplicates, and of which task.
+
+`flow_control.py` checks the opposite for unique tasks: that no duplicate is added.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from quorate.cluster.state_machine.commands import (
+    Command,
+    Refusal,
+    Refused,
+    SetKeyRetention,
+    Submit,
+    Submitted,
+    SubmittedTask,
+    Ticked,
+)
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
+
+Finding = tuple[str, str]  # The violated rule, and a description of the violation.
+# An idempotency key, and the queues that its submitter sees. In the simulation, submitters that
+# share a key see the same queues or no common one.
+_Key = tuple[str, tuple[str, ...] | None]
+
+DAY_MS = 86_400_000
+
+
+class _FirstUse(NamedTuple):
+    """The first submission with an idempotency key."""
+
+    body: bytes
+    task_id: str
+    wall_ms: int
+
+
+class DuplicatePromises:
+    """Tracks the idempotency keys, and the tasks that a submission may be told it duplicates."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._version = machine.version  # The state machine version before the newest entry.
+        self._keys: dict[_Key, _FirstUse] = {}  # Oldest first.
+        self._retention_ms = DAY_MS
+        # Every task that was added under the rules that are checked here, by id.
+        self._tenants: dict[str, str | None] = {}
+        self._queues: dict[str, str | None] = {}
+        self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
+
+    def after(
+        self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
+    ) -> Iterator[Finding]:
+        """Check one entry."""
+        # The order of events and commands within the entry is not known.
+        self._withdrawn -= {event.task_id for event in events}
+        for command, reply in answered:
+            if isinstance(command, SetKeyRetention):
+                self._retention_ms = command.retention_ms
+            elif isinstance(reply, Ticked):
+                self._forget_keys()
+            elif isinstance(command, Submit):
+                yield from self._submitted(command, reply)
+        for event in events:
+            self._happened(event)
+        self._forget_keys()
+        self._version = self._machine.version
+
+    def _submitted(self, command: Submit, reply: Submitted | Refused) -> Iterator[Finding]:
+        if isinstance(reply, Refused):
+            if reply.refusal is Refusal.IDEMPOTENCY_CONFLICT and not self._is_conflict(command):
+                yield "one key, one task", f"{reply.detail}, but none of these keys conflicts"
+            return
+        for task, answer in zip(command.tasks, reply.tasks, strict=True):
+            if not answer.is_duplicate and self._version >= SCOPES_FROM:
+                self._tenants[task.id] = task.kind.tenant
+            elif answer.task_id != task.id and answer.task_id in self._queues:
+                yield from self._check_duplicate(task, answer.task_id, command.visible)
+            if task.idempotency is not None:
+                yield from self._check_key(task, task.idempotency, answer, command.visible)
+
+    def _check_duplicate(
+        self, task: NewTask, earlier: str, visible: tuple[str, ...] | None
+    ) -> Iterator[Finding]:
+        """Check that *task* may count as a duplicate of the task *earlier*."""
+        told = f"{task.id} was answered with {earlier}"
+        if visible is not None and self._queues[earlier] not in visible:
+            yield "names match only in visible queues", f"{told} of {self._queues[earlier]}"
+        unique = None if task.extras is None else task.extras.unique
+        if unique is None or task.idempotency is not None:
+            return
+        if unique.in_queue and self._tenants[earlier] != task.kind.tenant:
+            yield "tasks of different tenants are no duplicates", told
+        if earlier in self._withdrawn:
+            yield "a cancelled or deleted task has no duplicates", told
+
+    def _check_key(
+        self,
+        task: NewTask,
+        idempotency: Idempotency,
+        answer: SubmittedTask,
+        visible: tuple[str, ...] | None,
+    ) -> Iterator[Finding]:
+        """Check that submissions with the same idempotency key have the same body and task id."""
+        key, body = idempotency
+        now = _FirstUse(body, answer.task_id, self._machine.wall_time_ms)
+        first = self._keys.setdefault((key, visible), now)
+        is_unique = task.extras is not None and task.extras.unique is not None
+        if first is now and answer.task_id != task.id and not is_unique:
+            yield "a key matches only while it is kept", f"{key!r} returned {answer.task_id}"
+        if first[:2] != now[:2]:
+            later = f"a later submission with body {body!r} returned task {answer.task_id}"
+            yield "one key, one task", f"key {key!r} was first used for {first}, but {later}"
+
+    def _is_conflict(self, command: Submit) -> bool:
+        bodies = {
+            key: first.body for (key, by), first in self._keys.items() if by == command.visible
+        }
+        keyed = [task.idempotency for task in command.tasks if task.idempotency is not None]
+        return any(bodies.setdefault(key, body) != body for key, body in keyed)
+
+    def _happened(self, event: Event) -> None:
+        task_id = event.task_id
+        if task_id is None or task_id not in self._tenants:
+            return
+        self._queues[task_id] = event.queue
+        # Completed and expired tasks may also be removed by their retention.
+        is_deleted = event.kind == "removed" and event.status not in ("completed", "expired")
+        if event.kind == "cancelled" or is_deleted:
+            self._withdrawn.add(task_id)
+        else:
+            self._withdrawn.discard(task_id)
+
+    def _forget_keys(self) -> None:
+        """Forget old keys, by the state machine's clock even if that is wrong."""
+        since_ms = self._machine.wall_time_ms - self._retention_ms
+        state = self._machine.state
+        while self._keys:
+            key, first = next(iter(self._keys.items()))
+            # An entry whose work budget is used up leaves some old keys to the next one.
+            is_left = not state.units_left and len(self._keys) <= len(state.keys)
+            if first.wall_ms > since_ms or is_left:
+                return
+            del self._keys[key]

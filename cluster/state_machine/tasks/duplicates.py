@@ -1,0 +1,151 @@
+"""Finds the earlier task that a submission duplicates, by its idempotency key or as a unique task.
+
+Since state machine version 4:
+
+- Names that the submitter chooses match only in the queues that it may see (*visible*).
+- Equal tasks of different tenants are no duplicates, unless they have a `unique_key`.
+- The period of a unique task ends when the task is cancelled or deleted.
+
+Records from before that version name no tenant or queue. Their task tells these as long as it is
+stored. After that, they match as they did when they were made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import Final
+
+from quorate.cluster.state_machine.flow_control.records import UniqueAmong
+from quorate.cluster.state_machine.flow_control.unique_tasks import (
+    Submission,
+    UniqueKey,
+    scope_of,
+    unique_key,
+)
+from quorate.cluster.state_machine.memory import sizes
+from quorate.cluster.state_machine.model import PROCESSING, Task, TaskStatus
+from quorate.cluster.state_machine.new_task import Idempotency, Kind, Unique
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.state import State, by_number
+from quorate.cluster.state_machine.tasks.idempotency import Remembered, slot_of
+
+SCOPES_FROM: Final = 4  # The first state machine version with the rules above.
+
+_by_age: Final = attrgetter("created_ms", "task_id")
+
+
+def find_key(
+    state: State, namespace: str, idempotency: Idempotency, visible: Patterns
+) -> Remembered | None:
+    """The record of an idempotency key. Of several, one with the same body is chosen."""
+    found = None
+    for remembered in state.keys.find(slot_of(namespace, idempotency.key)):
+        is_same = remembered.body == idempotency.body
+        if visible is not None:
+            queue = remembered.queue or _queue_of(state, namespace, remembered.task_id)
+            if not (is_same if queue is None else matches(visible, queue)):
+                continue
+        if is_same or found is None:
+            found = remembered
+    return found
+
+
+def remember_key(state: State, kind: Kind, task_id: str, idempotency: Idempotency) -> None:
+    """Store the idempotency key of a submission of *kind* whose answer is the task *task_id*."""
+    queue = None
+    if state.machine_version >= SCOPES_FROM:
+        queue = _queue_of(state, kind.namespace, task_id) or kind.queue
+    slot = slot_of(kind.namespace, idempotency.key)
+    state.keys.add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
+
+
+def _queue_of(state: State, namespace: str, task_id: str) -> str | None:
+    task = state.task(namespace, task_id)
+    return None if task is None else task.kind.queue
+
+
+def identity_of(state: State, kind: Kind, unique: Unique) -> tuple[UniqueKey, str | None]:
+    """A value that is the same for the unique tasks of one command that count as equal."""
+    return unique_key(kind, unique), stored_scope(state, kind, unique) if unique.in_queue else None
+
+
+def stored_scope(state: State, kind: Kind, unique: Unique) -> str | None:
+    """The scope in the record of a task that is submitted now."""
+    return scope_of(kind, unique) if state.machine_version >= SCOPES_FROM else None
+
+
+def find_equal(state: State, kind: Kind, unique: Unique, visible: Patterns) -> str | None:
+    """The id of the earlier task that a new unique task would duplicate, if there is one."""
+    key, tenant = identity_of(state, kind, unique)
+    since_ms = state.now.wall_ms - unique.period_ms
+    if unique.among is UniqueAmong.RECENT:
+        recent = [
+            each
+            for each in _submissions(state, key, tenant)
+            if each.created_ms > since_ms and _counts(state, each, tenant, visible)
+        ]
+        if recent:
+            return max(recent, key=_by_age).task_id
+    by_scope = state.unique_tasks.unfinished.get(key, {})
+    equal = [
+        task
+        for tasks in (by_scope.values() if tenant is None else [by_scope.get(tenant, {})])
+        for task in tasks.values()
+        if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
+        and not (unique.among is UniqueAmong.WAITING and task.status is PROCESSING)
+        and matches(visible, task.kind.queue)
+    ]
+    return max(equal, key=by_number).id if equal else None
+
+
+def _submissions(state: State, key: UniqueKey, tenant: str | None) -> Iterable[Submission]:
+    """The records under *key*, without those that name a tenant other than *tenant*."""
+    by_scope = state.unique_tasks.recent.get(key, {})
+    if tenant is None:
+        return by_scope.values()
+    return [by_scope[scope] for scope in (tenant, None) if scope in by_scope]
+
+
+def _counts(state: State, submission: Submission, tenant: str | None, visible: Patterns) -> bool:
+    """Whether a recent submission counts. *tenant* is None for a task with a `unique_key`."""
+    if state.machine_version < SCOPES_FROM:
+        return True
+    scope = submission.scope
+    task = state.task(submission.key[0], submission.task_id)
+    if task is not None and submission.is_of(task):
+        # The record is kept, because it counts again if the task is retried.
+        if _is_cancelled(task):
+            return False
+        scope = task.kind.queue if tenant is None else task.kind.tenant or ""
+    if scope is None:
+        return True
+    return matches(visible, scope) if tenant is None else scope == tenant
+
+
+def _is_cancelled(task: Task) -> bool:
+    return task.status is TaskStatus.CANCELLED
+
+
+def remember_unique(state: State, kind: Kind, task_id: str, unique: Unique) -> None:
+    """Begin the period of a new task that is unique among recent tasks."""
+    now_ms = state.now.wall_ms
+    key, scope = unique_key(kind, unique), stored_scope(state, kind, unique)
+    state.unique_tasks.remember(Submission(key, task_id, now_ms, now_ms + unique.period_ms, scope))
+
+
+def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:
+    """End the period of a task that was deleted or cancelled, or keep its scope in the record."""
+    unique = None if task.extras is None else task.extras.unique
+    if unique is None or state.machine_version < SCOPES_FROM:
+        return
+    index = state.unique_tasks
+    key, scope = unique_key(task.kind, unique), scope_of(task.kind, unique)
+    for submission in (index.find(key, scope), index.find(key, None)):
+        if submission is None or not submission.is_of(task):
+            continue
+        index.forget(submission)
+        if is_deleted or _is_cancelled(task) or index.find(key, scope) is not None:
+            state.bytes_used -= sizes.KEY_BYTES
+        else:
+            index.remember(submission._replace(scope=scope))
