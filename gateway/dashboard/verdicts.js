@@ -61,13 +61,35 @@ export function mayStop(node, listed) {
 export function ofCluster(listed, history) {
 	const well = upToDate(listed);
 	const leader = well[0]?.cluster.leader;
-	const trouble = leader
+	const usual = leader
 		? (ofSilent(listed, well) ?? ofMemory(well) ?? ofDisks(well, leader) ?? ofLag(listed, well))
 		: ofNoLeader(listed);
+	const trouble = ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
 	if (trouble) return { path: ["cluster"], ...trouble };
 	const answering =
 		listed.length === 1 ? "it is the only node" : `all ${listed.length} nodes answer`;
 	return good(`${leader} ${leads(history)}; ${answering}.`, { path: ["cluster"] });
+}
+
+function ofOlderCopies(listed, leader) {
+	for (const { id, cluster } of listed) {
+		const [missing] = cluster?.members?.find((member) => member.id === id)?.waits_for ?? [];
+		if (missing)
+			return (leader ? warn : bad)(
+				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone for good, run: quorate cluster continue-without ${missing}`,
+			);
+	}
+	const saving = listed.filter((node) => node.cluster?.lost_backups);
+	if (!leader || !saving.length) return null;
+	return bad(
+		`The cluster has lost tasks. They are saved in the data directory of ${names(saving)}. Submit them again with quorate resubmit.`,
+	);
+}
+
+function ofDamage(listed) {
+	const damaged = listed.filter((node) => node.cluster?.damaged_files);
+	if (!damaged.length) return null;
+	return warn(`${names(damaged)} had to repair damaged files. Check the disk.`);
 }
 
 function ofNoLeader(listed) {

@@ -190,3 +190,30 @@ def test_a_task_that_kills_its_workers_is_named_and_a_bystander_is_not(tab: Page
     colour, text = verdict(tab, "ofCode", code(killer=killer), NO_HISTORY)
     assert colour == "bad"
     assert text.startswith("A task of the type charge seems to kill its workers: 2 were lost")
+
+
+def test_a_node_that_does_not_vote_is_named_with_the_member_that_it_waits_for(tab: Page) -> None:
+    members = [{"id": "node2", "waits_for": ["node1"]}]
+    listed = [
+        {"id": "node1", "cluster": None, "error": "refused"},
+        node("node2", quorum=False, leader=None, members=members),
+        node("node3", quorum=False, leader=None, members=members),
+    ]
+
+    colour, text = verdict(tab, "ofCluster", listed, NO_HISTORY)
+
+    assert colour == "bad"
+    assert text.startswith("node2 has an older copy of its data")
+    assert text.endswith("quorate cluster continue-without node1")
+
+
+@pytest.mark.parametrize(
+    ("field", "colour", "words"),
+    [("lost_backups", "bad", "quorate resubmit"), ("damaged_files", "warn", "Check the disk")],
+)
+def test_lost_tasks_and_damaged_files_are_shown(tab: Page, field, colour, words) -> None:
+    found = verdict(tab, "ofCluster", nodes(node("node3", **{field: 1})), NO_HISTORY)
+
+    assert found[0] == colour
+    assert "node3" in found[1]
+    assert words in found[1]
