@@ -1,23 +1,29 @@
 """The wall time that the leader writes into log entries, based on a majority of the nodes' clocks.
 
-This time advances with the leader's monotonic clock and is compared with the members' wall clocks.
-If a majority of the wall clocks is ahead, for example after an outage or after the hosts slept, the
-time jumps forward. If a majority of the wall clocks was set back, the time does not go back.
-Instead, the leader reduces the calendar offset, which is added to this time to get the date
-(`state_machine/calendar.py`). So wrong clocks have no effect unless a majority of the nodes has
-them.
+This time advances with the leader's monotonic clock (`stopwatch.py`), and is compared with the
+members' system clocks. Wrong clocks have no effect unless a majority of the nodes has them.
+
+If a majority's clocks differ from the cluster's date, either time has passed that no monotonic
+clock has measured, or the clocks were set. In the first case, wall time jumps forward. In the
+second, only the calendar offset changes (`state_machine/calendar.py`), and nothing expires. Time
+passes unmeasured only while the hosts sleep, and during an *outage* in which no process runs that
+knows the wall time.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator
 
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.peer_clock import Bounds
-from quorate.cluster.state_machine.calendar import DATES_FROM
+from quorate.cluster.raft.peer_clock import Bounds, Measured
+from quorate.cluster.state_machine.calendar import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.stopwatch import Stopwatch
+
+logger = logging.getLogger(__name__)
 
 TOLERANCE_MS = 100  # Clocks that NTP synchronizes may differ by this much.
 # A host must not lead if its clock is further than this from the majority's time.
@@ -31,33 +37,50 @@ class MajorityClock:
     """The cluster's wall time. Only the leader computes it; on a follower, `now_ms` is wrong."""
 
     def __init__(
-        self, driver: Driver, machine: StateMachine, *, wall_ms: Callable[[], int]
+        self,
+        driver: Driver,
+        machine: StateMachine,
+        *,
+        wall_ms: Callable[[], int],
+        uptime_ms: Callable[[], int],
     ) -> None:
         self._driver = driver
         self._machine = machine
         self._wall_ms = wall_ms  # This host's wall clock.
         self._loop = asyncio.get_running_loop()
-        # None until `now_ms` has read the starting time from the state machine.
-        self._base_ms: int | None = None
-        self._since = 0.0
+        self.stopwatch = Stopwatch(loop_ms=self._loop_ms, uptime_ms=uptime_ms)
+        driver.mesh.measured = self.stopwatch.read
+        self._has_begun = False  # Whether `now_ms` has set the stopwatch in this term.
+        # The calendar offset once this leader's commands are applied; None if it has not set one.
+        self._offset_ms: int | None = None
         # Event-loop time at which the peers' clocks were requested.
         self._asked_ms: int | None = None
         self._ahead_ms = wall_ms() - self._loop_ms()  # The wall clock minus event-loop time.
         self._jumped_ms = -1  # Event-loop time at which the last jump was detected.
 
     def begin(self) -> None:
-        """On becoming the leader, continue from the last wall time in the state machine."""
-        self._base_ms = None
-        self._asked_ms = None
+        """On becoming the leader, forget what this node decided in an earlier term."""
+        self._has_begun = False
+        self._offset_ms = self._asked_ms = None
+
+    def follow_leader(self) -> None:
+        """On a follower, keep the stopwatch in step with the leader's."""
+        connection = self._driver.leader_connection
+        if connection is not None and (measured := connection.clock.measured(self._loop_ms())):
+            self.stopwatch.adjust_to(measured, delay_ms=connection.clock.delay_ms)
 
     def now_ms(self) -> int:
         """The wall time to write into a new log entry."""
         if self._machine.version < DATES_FROM:
             return self._calendar_ms()
-        if self._base_ms is None:
-            self._base_ms = self._machine.wall_time_ms
-            self._since = self._loop.time()
-        return self._base_ms + round((self._loop.time() - self._since) * 1000)
+        if not self._has_begun:
+            self._has_begun = True
+            self._resume()
+        return self.stopwatch.wall_ms
+
+    def date_ms(self) -> int:
+        """The calendar time of a new log entry."""
+        return self.now_ms() + self._calendar_offset_ms()
 
     def detect_jump(self) -> bool:
         """Return whether this host's wall clock has jumped since the last call.
@@ -73,31 +96,34 @@ class MajorityClock:
         self._driver.mesh.ask_clocks()
         return True
 
-    def follow(self) -> bool:
-        """Jump forward if the clocks of a majority are ahead. Returns whether the time jumped."""
+    def follow(self) -> tuple[bool, SetCalendar | None]:
+        """Make the cluster's date follow the clocks of a majority.
+
+        Returns:
+            Whether wall time has jumped, and a command that must begin the next log entry.
+        """
+        if self._machine.version < DATES_FROM:
+            return False, None
         error_ms = self._confirmed_error_ms()
-        if error_ms >= 0:
-            return False
-        assert self._base_ms is not None, "_confirmed_error_ms() has called now_ms()"
-        self._base_ms -= error_ms
-        self._asked_ms = None
-        return True
+        elapsed_ms, command = 0, None
+        if error_ms:
+            self._asked_ms = None
+            elapsed_ms = self._elapsed_ms(-error_ms) if error_ms < 0 else 0
+            command = self._move_calendar(-error_ms - elapsed_ms)
+            self.stopwatch.advance(elapsed_ms)
+        if not self.stopwatch.is_complete and self._is_date_certain():
+            self.stopwatch.is_complete = True
+            self._driver.mesh.ask_clocks()  # The pings carry the measurement to the followers.
+        return elapsed_ms > 0, command
 
     def may_be_behind(self) -> bool:
         """Whether `follow` may soon jump forward: a majority's clocks are ahead, or not known."""
         if self._machine.version < DATES_FROM:
             return False
         agreed = self.agreed()
-        if agreed is None or _distance_ms(self._date_ms(), agreed) < -TOLERANCE_MS:
+        if agreed is None or _distance_ms(self.date_ms(), agreed) < -TOLERANCE_MS:
             return True
         return self._is_answer_awaited()
-
-    def decision(self) -> SetCalendar | None:
-        """Return a command to correct the calendar offset if a majority's clocks were set back."""
-        error_ms = self._confirmed_error_ms()
-        if error_ms <= 0:
-            return None
-        return SetCalendar(self._machine.calendar_offset_ms - error_ms)
 
     def agreed(self, *, since_ms: int | None = None) -> Bounds | None:
         """The time that a majority's clocks agree on; None while too few clocks are known.
@@ -134,13 +160,86 @@ class MajorityClock:
         """Whether this host's clock has just jumped ahead, and a peer may still confirm that."""
         if self._jumped_ms < 0 or self._loop_ms() >= self._jumped_ms + ANSWER_MS:
             return False
-        return self._wall_ms() - self._date_ms() > TOLERANCE_MS and any(
+        return self._wall_ms() - self.date_ms() > TOLERANCE_MS and any(
             connection.clock.answered_ms < self._jumped_ms
             for connection in self._driver.mesh.connections.values()
         )
 
-    def _date_ms(self) -> int:
-        return self.now_ms() + self._machine.calendar_offset_ms
+    def _resume(self) -> None:
+        """Continue from a running node's measurement, or else from the last entry's wall time."""
+        last_ms, now_ms = self._machine.wall_time_ms, self._loop_ms()
+        peers = (each.clock.measured(now_ms) for each in self._driver.mesh.connections.values())
+        for measured in (self.stopwatch.read(), *sorted(filter(None, peers), reverse=True)):
+            # A measurement from before the last entry has missed a jump of wall time.
+            if measured is not None and measured.latest_ms + JUMP_MS >= last_ms:
+                wall_ms = max(measured.wall_ms, last_ms)
+                slept_ms = max(0, measured.latest_ms - wall_ms)
+                self.stopwatch.set(Measured(wall_ms, slept_ms), is_complete=True)
+                return
+        self.stopwatch.set(Measured(last_ms, 0), is_complete=False)
+
+    def _is_date_certain(self) -> bool:
+        """Whether the date is right, and clocks that are not known yet cannot change that."""
+        agreed, date_ms = self.agreed(), self.date_ms()
+        return (
+            agreed is not None
+            and abs(_distance_ms(date_ms, agreed)) <= TOLERANCE_MS
+            and agreed.latest_ms - date_ms <= JUMP_MS
+        )
+
+    def _elapsed_ms(self, jump_ms: int) -> int:
+        """How much time has really passed, if a majority's clocks are *jump_ms* ahead."""
+        if self.stopwatch.is_complete:
+            elapsed_ms = min(jump_ms, self.stopwatch.slept_ms)
+            elapsed_ms += self._hidden_outage_ms(jump_ms - elapsed_ms)
+        else:
+            elapsed_ms = jump_ms - self._undone_ms(jump_ms)
+        return jump_ms if jump_ms - elapsed_ms <= TOLERANCE_MS else elapsed_ms
+
+    def _undone_ms(self, jump_ms: int) -> int:
+        """How much of a jump forward across an outage only undoes an earlier jump back.
+
+        Clocks may have been set back for good, so a jump forward cannot always be a correction. It
+        is one if it takes the clocks at least half of the way to where they were.
+        """
+        sizes = (size_ms for size_ms, _ in self._set_backs() if size_ms <= 2 * jump_ms)
+        return min(jump_ms, max(sizes, default=0))
+
+    def _hidden_outage_ms(self, jump_ms: int) -> int:
+        """The length of an outage that a correction of the clocks by *jump_ms* reveals.
+
+        If the clocks are behind after an outage, they seem to have been set back by their error
+        minus the outage. The size of their first error limits how much is believed, because the
+        clocks may have been behind before the outage too.
+        """
+        undone = [each for each in self._set_backs() if each[0] <= jump_ms]
+        hiding_ms = max((size_ms for size_ms, hides_outage in undone if hides_outage), default=0)
+        return min(jump_ms - max(undone)[0], hiding_ms) if undone else 0
+
+    def _set_backs(self) -> Iterator[tuple[int, bool]]:
+        """How far the clocks are behind each earlier setting, and if an outage may be hidden."""
+        offset_ms = self._calendar_offset_ms()
+        for set_back in self._machine.set_backs:
+            if set_back.offset_ms > offset_ms:
+                yield set_back.offset_ms - offset_ms, set_back.hides_outage
+
+    def _move_calendar(self, by_ms: int) -> SetCalendar | None:
+        if not by_ms:
+            return None
+        if abs(by_ms) >= JUMP_MS:
+            logger.warning(
+                "the clocks of a majority were set %s by %.0f s; dates follow them, and delays and "
+                "expiries keep their length",
+                "forward" if by_ms > 0 else "back",
+                abs(by_ms) / 1000,
+            )
+        self._offset_ms = self._calendar_offset_ms() + by_ms
+        is_unmeasured = not self.stopwatch.is_complete or self.stopwatch.slept_ms >= JUMP_MS
+        hides_outage = by_ms < 0 and is_unmeasured and self._machine.version >= SET_BACKS_FROM
+        return SetCalendar(self._offset_ms, hides_outage)
+
+    def _calendar_offset_ms(self) -> int:
+        return self._machine.calendar_offset_ms if self._offset_ms is None else self._offset_ms
 
     def _calendar_ms(self) -> int:
         """This host's wall time, clamped to the range that a majority's clocks agree on."""
@@ -154,9 +253,7 @@ class MajorityClock:
         readings, it could seem that a majority of the clocks is wrong now, although they were wrong
         at different times.
         """
-        if self._machine.version < DATES_FROM:
-            return 0
-        date_ms = self._date_ms()
+        date_ms = self.date_ms()
         if abs(_distance_ms(date_ms, self.agreed())) <= TOLERANCE_MS:
             self._asked_ms = None
             return 0

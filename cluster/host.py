@@ -55,6 +55,9 @@ class Host(Protocol):
     def wall_ms(self) -> int:
         """Milliseconds since 1970 by this host's wall clock, which may be wrong."""
 
+    def uptime_ms(self) -> int:
+        """Milliseconds by a clock that nobody can set, and that runs on while the host sleeps."""
+
 
 class RealHost:
     """The real host."""
@@ -80,6 +83,11 @@ class RealHost:
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
+
+    def uptime_ms(self) -> int:
+        # Only Linux has CLOCK_BOOTTIME. On macOS, CLOCK_MONOTONIC includes sleep.
+        clock = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+        return time.clock_gettime_ns(clock) // 1_000_000
 
     def _sync(self, descriptor: int) -> None:
         started = time.perf_counter()

@@ -68,7 +68,7 @@ class Participant:
             settings, host, recovered, hooks=self, timing=timing, log_thread=self._log_thread
         )
         self._engine = driver.engine
-        self._clock = MajorityClock(driver, machine, wall_ms=host.wall_ms)
+        self._clock = MajorityClock(driver, machine, wall_ms=host.wall_ms, uptime_ms=host.uptime_ms)
         self._view = View(
             settings, driver=driver, machine=machine, clock=self._clock, timing=timing
         )
@@ -203,6 +203,8 @@ class Participant:
         self._upgrade.look()
         if self._was_serving:
             self._maintenance.look()
+        else:
+            self._clock.follow_leader()
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         if channel is Channel.SNAPSHOT:

@@ -2,7 +2,7 @@
 
 A profile sets the plan's load, latencies and sizes, and chooses the fault generators. Most profiles
 only make a situation more likely. A few faults occur only in profiles: a link that is slow in one
-direction, an error of all clocks, and copied data directories.
+direction, all clocks being ahead, and copied data directories.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from quorate.chaos.simulation.faults import generators, sequences
+from quorate.chaos.simulation.faults import clocks, generators, sequences
 from quorate.chaos.simulation.faults.generators import FaultGenerator
 
 Seconds = tuple[float, float]
@@ -311,6 +311,36 @@ PROFILES: dict[str, WorkloadProfile] = {
             "submitters": (1,),
             "workers": (1,),
             "readers": (0,),
+            "payload_bytes": (16,),
+        },
+    ),
+    "corrected-clocks": WorkloadProfile(
+        "all clocks are behind and then corrected, also across outages, or all hosts sleep",
+        clocks.GENERATORS,
+        (4.0, 7.0),
+        {
+            "nodes": (1, 3, 3, 5),
+            "seconds": (16.0,),
+            "submitters": (1,),
+            "workers": (1,),
+            "readers": (0,),
+            "schedulers": (0, 1),
+            "burst": (1,),
+            "payload_bytes": (16,),
+        },
+    ),
+    "slow-leader": WorkloadProfile(
+        "the leader's disk is slow, or all disks are",
+        (generators.slow_leader,),
+        (8.0, 12.0),
+        {
+            "nodes": (3, 3, 5),
+            "seconds": (25.0,),
+            "submitters": (2,),
+            "workers": (0, 1),
+            "readers": (0,),
+            "pause_seconds": (0.1, 0.3),
+            "burst": (1,),
             "payload_bytes": (16,),
         },
     ),

@@ -2,12 +2,17 @@
 
 Each ping contains the sender's wall clock and the time of the last ping that it received, so that
 both sides can compute the round trip (Mills, RFC 5905, section 8). Older versions of Quorate send
-empty pings, from which no clock can be read.
+empty pings, from which no clock can be read. Between newer versions, a ping also contains the
+sender's measurement of the cluster's wall time (`cluster/stopwatch.py`).
 """
 
 from __future__ import annotations
 
+import math
 from typing import Any, NamedTuple
+
+# Nodes that support at least this state machine version understand pings with a measurement.
+MEASURED_VERSION = 4
 
 
 class Bounds(NamedTuple):
@@ -17,47 +22,72 @@ class Bounds(NamedTuple):
     latest_ms: float
 
 
+class Measured(NamedTuple):
+    """The cluster's wall time, and the sleep of hosts that it does not include yet."""
+
+    wall_ms: int
+    slept_ms: int
+
+    @property
+    def latest_ms(self) -> int:
+        """The wall time if all that sleep is counted."""
+        return self.wall_ms + self.slept_ms
+
+
 class PeerClock:
     """Builds the pings for one connection, and tracks the clock readings in the peer's pings."""
 
-    __slots__ = ("_came_ms", "_round_trip_ms", "_sent_ms", "_wall_ms", "answered_ms")
+    __slots__ = ("_came_ms", "_measured", "_sent_ms", "_wall_ms", "answered_ms", "delay_ms")
 
     def __init__(self) -> None:
         self._wall_ms: int | None = None  # The peer's wall clock in its last ping.
+        self._measured: Measured | None = None  # The measurement in that ping.
         self._sent_ms = 0  # When the peer sent its last ping, in the peer's event-loop time.
         self._came_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
-        self._round_trip_ms: int | None = None
+        self.delay_ms = math.inf  # The round trip, which limits how long a ping was under way.
         self.answered_ms = -1  # When this node sent the newest ping that the peer has answered.
 
     def ping(
-        self, *, wall_ms: int, now_ms: int, is_question: bool
-    ) -> tuple[int, int, int | None, int]:
+        self, *, wall_ms: int, now_ms: int, is_question: bool, measured: Measured | None
+    ) -> tuple[int | None, ...]:
         """Return the next ping to send.
 
         A ping contains this node's wall clock, its event-loop time, the send time of the peer's
-        last ping, and how long ago that ping arrived. With *is_question*, the send time is None,
-        which asks the peer to answer at once.
+        last ping, how long ago that ping arrived, and *measured*. With *is_question*, the send time
+        is None, which asks the peer to answer at once.
         """
         if self._wall_ms is None or is_question:
-            return wall_ms, now_ms, None, 0
-        return wall_ms, now_ms, self._sent_ms, now_ms - self._came_ms
+            return wall_ms, now_ms, None, 0, *(measured or ())
+        return wall_ms, now_ms, self._sent_ms, now_ms - self._came_ms, *(measured or ())
 
     def heard(self, ping: Any, *, now_ms: int) -> bool:
         """Process a ping; returns whether the peer wants an answer."""
         match ping:
-            case [int(wall_ms), int(sent_ms), (int() | None) as answered_ms, int(held_ms)]:
+            case [int(wall_ms), int(sent_ms), (int() | None) as answered_ms, int(held_ms), *rest]:
                 self._wall_ms, self._sent_ms, self._came_ms = wall_ms, sent_ms, now_ms
+                self._measured = _measured_in(rest)
                 if answered_ms is not None:
                     self.answered_ms = max(self.answered_ms, answered_ms)
-                    self._round_trip_ms = max(0, now_ms - answered_ms - held_ms)
+                    self.delay_ms = max(0, now_ms - answered_ms - held_ms)
                 return answered_ms is None
         return False
+
+    def measured(self, now_ms: int) -> Measured | None:
+        """What the peer's stopwatch shows now, at least; None if it has no measurement."""
+        if self._measured is None:
+            return None
+        return Measured(self._measured.wall_ms + now_ms - self._came_ms, self._measured.slept_ms)
 
     def bounds(self, now_ms: int, *, since_ms: int | None = None) -> Bounds | None:
         """What the peer's wall clock shows now; None if unknown or last read before *since_ms*."""
         if self._wall_ms is None or (since_ms is not None and self._came_ms < since_ms):
             return None
         earliest_ms = self._wall_ms + now_ms - self._came_ms
-        if self._round_trip_ms is None:
-            return Bounds(earliest_ms, float("inf"))
-        return Bounds(earliest_ms, earliest_ms + self._round_trip_ms)
+        return Bounds(earliest_ms, earliest_ms + self.delay_ms)
+
+
+def _measured_in(values: list[Any]) -> Measured | None:
+    match values:
+        case [int(wall_ms), int(slept_ms), *_]:
+            return Measured(wall_ms, slept_ms)
+    return None

@@ -38,6 +38,7 @@ HEARTBEATS_PER_LEASE = 3  # This lets a worker's session survive two lost heartb
 COMMITTED_REMEMBERED_MAX = 10_000  # How many commit latencies are kept. They take about 1 MB.
 ENTRY_BYTES = 4 * 1024 * 1024  # Above this size, waiting commands are split into several entries.
 _CLOCK_POLL_SECONDS = 0.002  # How often a new leader checks for the other members' clock readings.
+_CALENDAR = 4  # The batch number of commands that set the calendar. No `Duty` has this number.
 
 
 class Duty(IntEnum):
@@ -246,10 +247,13 @@ class Leading:
             self._timer = self._loop.call_later(max(0, min(waits)) / 1000, self._tick)
 
     def follow_clock(self) -> None:
-        """Let wall time follow the members' clocks. After a jump, `plan_tick` resets the timer."""
+        """Let the date follow the members' clocks. After a jump, `plan_tick` resets the timer."""
         self._is_clock_behind |= self._clock.detect_jump()
-        if self._clock.follow():
+        has_jumped, command = self._clock.follow()
+        if has_jumped:
             self._planned, self._planned_index = None, -1
+        if command is not None:
+            self._set_calendar(codec.pack_command(command))
 
     def decide(self, duty: Duty, command: Command[Any]) -> bool:
         """Propose a command for *duty*, unless its previous one is not applied yet.
@@ -270,6 +274,15 @@ class Leading:
     def own_applied(self, number: int) -> None:
         """Record that the leader's own command with this batch number was applied."""
         self._busy.discard(number)
+
+    def _set_calendar(self, command: bytes) -> None:
+        """Put *command* before all waiting commands, so that they are applied with the new date."""
+        if self._intake and self._intake[0][:2] == (NOBODY, _CALENDAR):
+            self._intake[0][2].append(command)
+        else:
+            self._intake.insert(0, (NOBODY, _CALENDAR, [command]))
+        self.backlog.add(1, len(command))
+        self._dispatch()
 
     def _catch_up_clock(self) -> bool:
         """Return whether wall time has caught up. If it has not, try to append again soon."""

@@ -83,7 +83,6 @@ class Maintenance:
             self._engine.note_clients(node)
         decision = (
             self._upgrade.decision()
-            or self._clock.decision()
             or self._suspension(now)
             or self._key_retention()
             or self._tick_if_quiet(now)

@@ -98,7 +98,7 @@ class SchedulePlanner:
             self._next_step = self._loop.call_later(_STEP_SECONDS, self._step)
 
     def _begin_work(self) -> None:
-        now_ms = self._clock.now_ms() + self._machine.calendar_offset_ms
+        now_ms = self._clock.date_ms()
         for schedule in self._machine.answer(ListUnplanned(_SCHEDULES_MAX)):
             version = schedule.number, schedule.after_ms
             if not any(version in each for each in (self._working, self._plans, self._failed)):

@@ -1,17 +1,17 @@
 """Calendar time: the dates that tasks wait for, and the times shown to people.
 
 Calendar time is wall time plus the *calendar offset*. Wall time, which is used for delays, retries
-and expiries, never goes backward. It jumps forward only if the clocks of a majority of the nodes
-agree, so a single wrong clock cannot change it.
+and expiries, never goes backward, and counts only time that has really passed (`cluster/clock.py`).
 
-If the clocks of a majority are set back, wall time keeps running and the offset is reduced, so that
+If the clocks of a majority are set, wall time keeps running and the offset changes, so that
 calendar time follows the clocks. A task with a `run_at` date therefore runs at that date, even if
-the clocks were wrong when it was submitted.
+the clocks were wrong when it was submitted. The state remembers from where the clocks were set
+back, so that their correction is recognized even after all nodes have restarted.
 """
 
 from __future__ import annotations
 
-from typing import overload
+from typing import NamedTuple, overload
 
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.model import Task
@@ -19,15 +19,53 @@ from quorate.cluster.state_machine.state import State
 
 # The first state machine version in which `run_at` dates use calendar time, not wall time.
 DATES_FROM = 3
+SET_BACKS_FROM = 4  # The first version that remembers from where the clocks were set back.
+# The first version that marks past dates. With a positive offset, they can be ahead of wall time.
+PAST_DATES_FROM = 4
+SET_BACKS_MAX = 8
+SET_BACK_MS_MIN = 1_000  # A smaller difference is not remembered.
+
+
+class SetBack(NamedTuple):
+    """The calendar just before the clocks were set back."""
+
+    offset_ms: int
+    date_ms: int
+    hides_outage: bool  # See `SetCalendar`.
 
 
 def set_offset(state: State, command: SetCalendar) -> Noted:
     """Set the calendar offset: the time on the nodes' system clocks minus wall time."""
     if command.offset_ms == state.calendar_offset_ms:
         return Noted(is_news=False)
+    if state.machine_version >= SET_BACKS_FROM:
+        _update_set_backs(state, command)
     state.calendar_offset_ms = command.offset_ms
     state.schedules.calendar_set_back(date_ms(state, state.now.wall_ms))
     return Noted(is_news=True)
+
+
+def set_backs(state: State) -> list[SetBack]:
+    """The jumps back that no jump forward has undone yet, the oldest first."""
+    if not state.set_backs and state.calendar_offset_ms <= -SET_BACK_MS_MIN:
+        # Earlier versions have only the offset, which begins at 0.
+        return [SetBack(0, 0, hides_outage=False)]
+    return [SetBack(*each) for each in state.set_backs]
+
+
+def _update_set_backs(state: State, command: SetCalendar) -> None:
+    before_ms, now_ms = state.calendar_offset_ms, state.now.wall_ms + command.offset_ms
+    known = set_backs(state)
+    if command.offset_ms < before_ms:
+        known.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))
+    kept = []
+    for each in known:
+        if each.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
+            kept.append((each.offset_ms, each.date_ms, each.hides_outage))
+        else:
+            size_ms = each.offset_ms - before_ms
+            state.schedules.calendar_restored(min(each.date_ms, now_ms), set_back_ms=size_ms)
+    state.set_backs = tuple(kept[-SET_BACKS_MAX:])
 
 
 @overload
@@ -45,15 +83,21 @@ def run_date_ms(state: State, task: Task) -> int | None:
     If the submitter gave a date, past or future, it is returned unchanged. The calendar offset is
     added only to a time that was computed from a delay.
     """
-    run_at_ms = task.run_at_ms
-    if run_at_ms is None or task.is_dated or run_at_ms <= task.created.wall_ms:
-        return run_at_ms
-    return run_at_ms + state.calendar_offset_ms
+    if task.run_at_ms is None or task.is_dated or not was_early(task):
+        return task.run_at_ms
+    return task.run_at_ms + state.calendar_offset_ms
+
+
+def was_early(task: Task) -> bool:
+    """Whether *task* had to wait for its date or its delay when it was submitted."""
+    if task.run_at_ms is None or task.is_past_date:
+        return False
+    return task.is_dated or task.run_at_ms > task.created.wall_ms
 
 
 def run_at_ms(state: State, task: Task) -> int | None:
     """The wall time from which *task* may run, using the current calendar offset."""
-    if task.run_at_ms is None or not task.is_dated:
+    if task.run_at_ms is None or not (task.is_dated or task.is_past_date):
         return task.run_at_ms
     return task.run_at_ms - state.calendar_offset_ms
 

@@ -386,6 +386,8 @@ class SetCalendar(Command[Noted]):
 
     op: ClassVar[str] = "set_calendar"
     offset_ms: int
+    # Whether the clocks were set back while time passed that no node has measured.
+    hides_outage: bool = field(default=False, metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)

@@ -155,6 +155,11 @@ class StateMachine:
         """Calendar time minus wall time."""
         return self.state.calendar_offset_ms
 
+    @property
+    def set_backs(self) -> list[calendar.SetBack]:
+        """From where the clocks were set back, unless they have returned there."""
+        return calendar.set_backs(self.state)
+
     def apply_entry(
         self,
         commands: Sequence[Command[Any]],

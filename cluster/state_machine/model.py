@@ -266,6 +266,7 @@ class Task:
     # Whether the task holds the lock on its ordering key. While it does, other tasks with the same
     # key must wait (see `keys.py`).
     has_key: bool = False
+    is_past_date: bool = False  # Whether `run_at_ms` was a date that had passed at submission.
     run: Run | None = None
     # The time of the task's next start, retry, expiry or removal, encoded by `due_key`. It is wall
     # time, except that a task waiting for a `run_at` date uses calendar time.
@@ -281,7 +282,7 @@ def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, numb
     task.id, task.payload, task.kind = id_, payload, kind
     task.status, task.created, task.number, task.turn = PENDING, created, number, 0
     task.extras = task.run_at_ms = task.expires_at_ms = task.run = task.timer = None
-    task.is_dated = task.has_key = False
+    task.is_dated = task.has_key = task.is_past_date = False
     return task
 
 

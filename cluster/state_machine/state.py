@@ -140,6 +140,7 @@ class State:
         "ring",
         "schedules",
         "sessions",
+        "set_backs",
         "spaces",
         "term_starts",
         "timeouts",
@@ -192,6 +193,7 @@ class State:
         # The term and the index of one of the first entries of each recent term. With these, a node
         # that receives a snapshot can tell whether the snapshot continues its own history.
         self.term_starts: tuple[tuple[int, int], ...] = ()
+        self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
         self.machine_version = 1  # The state machine version in use: see `versions.py`.
         self.spaces: dict[str, Space] = {}
         self.kinds = Kinds()

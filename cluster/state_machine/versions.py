@@ -47,6 +47,9 @@ Version 4:
 - The leader sets how long idempotency keys are kept, and refusals name them (`SetKeyRetention`).
 - A bulk action that searches for a text, an error or metadata examines fewer tasks in one entry
   (`filtered_actions.advance`).
+- The state remembers from where the clocks were set back. When they are corrected, schedules do not
+  catch up on occurrences that they have handled. A past `run_at` stays a date while the calendar is
+  ahead of wall time (`calendar.py`).
 """
 
 from __future__ import annotations

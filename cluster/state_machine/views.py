@@ -304,6 +304,5 @@ def _position(events: Iterator[Event], kind: str) -> Position | None:
 def _submission(task: Task) -> Entry:
     """The first entry of the timeline, derived from the task's own fields."""
     created = task.created
-    is_early = task.is_dated or (task.run_at_ms is not None and task.run_at_ms > created.wall_ms)
-    status = TaskStatus.SCHEDULED if is_early else TaskStatus.PENDING
+    status = TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING
     return Entry(created.index, created.term, created.cluster_ms, "submitted", status)

@@ -9,11 +9,12 @@ import asyncio
 import logging
 import math
 import socket
+from collections.abc import Callable
 from typing import Any, Protocol, cast
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import QuorateError, WireError
-from quorate.cluster.raft.peer_clock import PeerClock
+from quorate.cluster.raft.peer_clock import MEASURED_VERSION, Measured, PeerClock
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.wire import (
     FRAME_BYTES_MAX,
@@ -53,6 +54,7 @@ class Owner(Protocol):
 
     security: Security
     receiver: Receiver
+    measured: Callable[[], Measured | None]  # This node's measurement of the cluster's wall time.
 
     def greeting(self) -> Greeting:
         """The greeting that this node sends on a new connection."""
@@ -121,7 +123,13 @@ class PeerConnection(asyncio.Protocol):
     def ping(self, *, wall_ms: int, is_question: bool = False) -> None:
         """Send a ping with this node's wall clock. With *is_question*, ask for the peer's too."""
         now_ms = round(self._loop.time() * 1000)
-        ping = self.clock.ping(wall_ms=wall_ms, now_ms=now_ms, is_question=is_question)
+        is_understood = self.greeting and self.greeting.machine_version >= MEASURED_VERSION
+        ping = self.clock.ping(
+            wall_ms=wall_ms,
+            now_ms=now_ms,
+            is_question=is_question,
+            measured=self._owner.measured() if is_understood else None,
+        )
         self.write(pack_frame(Channel.PING, ping))
 
     @property

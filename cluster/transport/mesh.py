@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import WireError
+from quorate.cluster.raft.peer_clock import Measured
 from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.connection import PeerConnection, Receiver
 from quorate.cluster.transport.lookups import Lookups
@@ -64,6 +65,7 @@ class Mesh:
         self.security = security
         self._nonce = nonce
         self._wall_ms = wall_ms  # This host's wall clock, which every ping contains.
+        self.measured: Callable[[], Measured | None] = lambda: None  # Pings contain this too.
         self.receiver = receiver
         self.cluster_id = ""  # Empty until the cluster has formed.
         self.connections: dict[str, PeerConnection] = {}

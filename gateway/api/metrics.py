@@ -122,22 +122,22 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
-    yield _gauge(
-        "disk_too_slow",
-        "Whether this node is not ready because its disk is too slow.",
-        status.is_disk_too_slow,
-    )
-    yield CounterMetricFamily(
-        "quorate_slow_disk_transfers",
-        "Leadership transfers that this node began because its disk was slower than a majority's.",
-        value=status.slow_disk_transfers,
-    )
 
 
 def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
     awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
     yield _gauge("awaited_members", "Members without which this node does not vote.", awaited)
     yield _gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
+    yield _gauge(
+        "disk_too_slow",
+        "Whether this node is not ready because its disk is too slow.",
+        status.is_disk_too_slow,
+    )
+    yield _counter(
+        "slow_disk_transfers",
+        "Leadership transfers that this node began because its disk was slower than a majority's.",
+        status.slow_disk_transfers,
+    )
     yield _counter("damaged_files", "Damaged files that this node has found.", usage.damaged_files)
 
 

@@ -31,7 +31,23 @@ from quorate.node.worker.worker import TaskWorker, WorkerSettings
 
 
 class MemoryHost(RealHost):
-    """A `RealHost` that stores its data in memory instead of on disk."""
+    """A `RealHost` that stores its data in memory instead of on disk.
+
+    When a test moves the wall clock forward, the host behaves as if it had slept, so delays end.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._last_wall_ms = super().wall_ms()
+        self._advanced_ms = 0
+
+    def wall_ms(self) -> int:
+        before_ms, self._last_wall_ms = self._last_wall_ms, super().wall_ms()
+        self._advanced_ms += max(0, self._last_wall_ms - before_ms)
+        return self._last_wall_ms
+
+    def uptime_ms(self) -> int:
+        return super().uptime_ms() + self._advanced_ms
 
     def open_storage(self, path: Path) -> Storage:
         return MemoryStorage(path)

@@ -30,9 +30,13 @@ class WrongHost(RealHost):
     def __init__(self, error_ms: int = 0) -> None:
         super().__init__()
         self.error_ms = error_ms
+        self.slept_ms = 0
 
     def wall_ms(self) -> int:
-        return super().wall_ms() + self.error_ms
+        return super().wall_ms() + self.error_ms + self.slept_ms
+
+    def uptime_ms(self) -> int:
+        return super().uptime_ms() + self.slept_ms
 
 
 async def start(nodes: Cluster, *errors_ms: int) -> list[WrongHost]:
@@ -189,7 +193,7 @@ async def test_a_delay_that_is_submitted_right_after_the_hosts_slept_is_not_cut_
     command = delayed(delay_ms=30 * MINUTE_MS)
 
     for host in hosts:
-        host.error_ms = HOUR_MS  # During sleep, only the wall clock advances.
+        host.slept_ms = HOUR_MS
     await leader.propose(command)
     await until(leader, lambda: leader.machine.wall_time_ms > RealHost().wall_ms() + 59 * MINUTE_MS)
 

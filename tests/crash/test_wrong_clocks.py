@@ -1,7 +1,8 @@
-"""Real processes, one of them with a wrong wall clock, and what that must not affect."""
+"""Real processes, with wrong wall clocks, and what these must not affect."""
 
 from __future__ import annotations
 
+import contextlib
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -11,6 +12,8 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash import wrong_clock_node
+
+DAY_SECONDS = 86_400
 
 pytestmark = pytest.mark.skipif(
     not wrong_clock_node.LIBRARIES, reason="libfaketime is not installed (package faketime)"
@@ -74,3 +77,115 @@ async def test_delays_dates_and_results_outlast_a_leader_with_a_wrong_clock(clus
             return (await client.cluster())["leader"] != "node1"
 
         await wait_until(another_leads, what="another node to lead", timeout_seconds=20)
+
+
+class Hosts:
+    """A cluster whose clocks can be set while it runs, and tasks that a correction must spare."""
+
+    def __init__(self, cluster, client, calendars):
+        self.cluster, self.client, self._calendars = cluster, client, calendars
+
+    async def submit_tasks(self):
+        self._done = await self.client.submit("echo", "kept", idempotency_key="order-1")
+        await self._done.result(timeout=20)
+        self._waiting = await self.client.submit("echo", 1, queue="unserved", ttl=3_600)
+        self._delayed = await self.client.submit("echo", 2, delay=DAY_SECONDS)
+        self.soon = await self.client.submit("echo", "soon", delay=900)
+
+    async def check_tasks(self):
+        assert (await self._waiting.task())["status"] == "pending"
+        assert (await self._delayed.task())["status"] == "scheduled"
+        assert (await self._done.task())["result"] == "kept"
+        repeated = await self.client.submit("echo", "kept", idempotency_key="order-1")
+        assert repeated.id == self._done.id
+
+    async def set_clocks(self, error_seconds, names=None):
+        """Give the clocks this error, and wait until the cluster's date follows."""
+        set_clocks(self._calendars, error_seconds, names or self.cluster.places)
+        await self._until_dated(error_seconds)
+
+    async def restart(self, error_seconds):
+        for name in self.cluster.places:
+            await self.cluster.kill(name)
+        set_clocks(self._calendars, error_seconds, self.cluster.places)
+        for name in self.cluster.places:
+            await self.cluster.start_node(name)
+        await self._until_dated(error_seconds)
+
+    async def _until_dated(self, error_seconds):
+        async def is_dated():
+            task = await (await self.client.submit("echo", 0, queue="unserved")).task()
+            error = datetime.fromisoformat(task["created_at"]) - datetime.now(UTC)
+            return abs(error.total_seconds() - error_seconds) < 60
+
+        await wait_until(is_dated, what="the date to follow the clocks", timeout_seconds=30)
+
+
+def set_clocks(calendars, error_seconds, names):
+    for name in names:
+        draft = Path(calendars, "draft")
+        draft.write_text(f"{error_seconds:+d}")
+        draft.replace(Path(calendars, name))
+
+
+@pytest.fixture
+def hosts(tmp_path, free_port):
+    @contextlib.asynccontextmanager
+    async def start(nodes, *, error_seconds=0):
+        set_clocks(tmp_path, error_seconds, ("node1", "node2", "node3"))
+        settings = LocalSettings(
+            data=tmp_path / "data",
+            nodes=nodes,
+            workers=1,
+            http_port=free_port,
+            raft_port=free_port + 5,
+            node_program=(wrong_clock_node.__name__, str(tmp_path)),
+        )
+        async with LocalCluster(settings) as cluster:
+            await cluster.start()
+            await cluster.wait_ready()
+            async with Client(cluster.urls) as client:
+                started = Hosts(cluster, client, tmp_path)
+                await started.submit_tasks()
+                yield started
+
+    return start
+
+
+@pytest.mark.slow
+async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
+    async with hosts(3) as three:
+        await three.set_clocks(-2 * DAY_SECONDS, ["node1", "node2"])
+        await three.set_clocks(0)
+
+        await three.check_tasks()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [1, 3])
+async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts, nodes):
+    async with hosts(nodes, error_seconds=-2 * DAY_SECONDS) as behind:
+        if nodes > 1:
+            await behind.cluster.kill(await behind.cluster.wait_ready())
+        await behind.set_clocks(0)
+
+        await behind.check_tasks()
+
+
+@pytest.mark.slow
+async def test_nothing_expires_when_hosts_boot_behind_and_are_corrected(hosts):
+    async with hosts(3) as three:
+        await three.restart(-2 * DAY_SECONDS)
+        await three.set_clocks(0)
+
+        await three.check_tasks()
+
+
+@pytest.mark.slow
+async def test_an_outage_during_which_the_clocks_are_corrected_counts_with_its_own_length(hosts):
+    async with hosts(1) as one:
+        await one.set_clocks(-2 * DAY_SECONDS)
+        await one.restart(1_800)
+
+        await one.check_tasks()
+        assert await one.soon.result(timeout=30) == "soon"

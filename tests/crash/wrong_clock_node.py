@@ -1,6 +1,7 @@
 """Runs `quorate` with the wall clock that a file sets: `python -m … DIRECTORY node …`.
 
-The file has the name of the node, and contains a value for libfaketime such as `+600s`.
+The file has the name of the node, and contains a value for libfaketime such as `+600s`. A change
+of the file takes effect at once.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ def main() -> None:
     name = arguments[arguments.index("--id") + 1]
     environment = os.environ | {
         "LD_PRELOAD": str(LIBRARIES[0]),
-        "FAKETIME": Path(directory, name).read_text(),
+        "FAKETIME_TIMESTAMP_FILE": str(Path(directory, name)),
+        "FAKETIME_NO_CACHE": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
     }
     command = [sys.executable, "-m", *QUORATE, *arguments]

@@ -1,4 +1,4 @@
-"""Planted bugs in the handling of clocks and of copied data directories."""
+"""Planted bugs in the handling of clocks, slow disks and copied data directories."""
 
 from __future__ import annotations
 
@@ -7,12 +7,17 @@ from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.clock import MajorityClock
+from quorate.cluster.raft import disk_speed
 from quorate.cluster.raft.disk_copies import Recognizer
 from quorate.cluster.raft.disk_exchange import DiskExchange
 from quorate.cluster.raft.disk_records import Memory
+from quorate.cluster.raft.disk_speed import DiskSpeed
+from quorate.cluster.raft.peer_clock import Measured
+from quorate.cluster.stopwatch import Stopwatch
 from quorate.cluster.transport.wire import Greeting
 
 PROFILE = "wrong-clocks"
+_CORRECTED = "corrected-clocks"
 
 
 @planted(
@@ -21,14 +26,7 @@ PROFILE = "wrong-clocks"
     profile=PROFILE,
 )
 def _leaders_own_clock(stack: ExitStack) -> None:
-    def make(_original: Any) -> Any:
-        def now_ms(self: MajorityClock) -> int:
-            self._base_ms, self._since = self._wall_ms(), self._loop.time()
-            return self._base_ms
-
-        return now_ms
-
-    replace(stack, MajorityClock, "now_ms", make)
+    replace(stack, MajorityClock, "now_ms", lambda _original: lambda self: self._wall_ms())
 
 
 @planted(
@@ -37,7 +35,7 @@ def _leaders_own_clock(stack: ExitStack) -> None:
     profile=PROFILE,
 )
 def _outages_not_counted(stack: ExitStack) -> None:
-    replace(stack, MajorityClock, "follow", constant(False))
+    replace(stack, MajorityClock, "follow", constant((False, None)))
     _outages_counted_late(stack)
 
 
@@ -52,10 +50,57 @@ def _outages_counted_late(stack: ExitStack) -> None:
 @planted(
     "dates-not-corrected",
     removes="the cluster's date follows the clocks of a majority of the nodes",
-    profile=PROFILE,
+    profile=_CORRECTED,
 )
 def _dates_not_corrected(stack: ExitStack) -> None:
-    replace(stack, MajorityClock, "decision", constant(None))
+    replace(stack, MajorityClock, "_move_calendar", constant(None))
+
+
+@planted(
+    "corrections-are-time",
+    removes="a running leader does not take a jump of the clocks for elapsed time",
+    profile=_CORRECTED,
+)
+def _corrections_are_time(stack: ExitStack) -> None:
+    def elapsed_ms(self: MajorityClock, jump_ms: int) -> int:
+        return jump_ms - self._undone_ms(jump_ms)
+
+    replace(stack, MajorityClock, "_elapsed_ms", lambda _original: elapsed_ms)
+
+
+@planted(
+    "time-not-handed-over",
+    removes="a new leader continues from the time that the running nodes have measured",
+    profile=_CORRECTED,
+)
+def _time_not_handed_over(stack: ExitStack) -> None:
+    def resume(self: MajorityClock) -> None:
+        self.stopwatch.set(Measured(self._machine.wall_time_ms, 0), is_complete=False)
+
+    replace(stack, MajorityClock, "_resume", lambda _original: resume)
+
+
+@planted(
+    "set-backs-forgotten",
+    removes="across an outage, a jump forward first undoes an earlier jump back",
+    profile=_CORRECTED,
+)
+def _set_backs_forgotten(stack: ExitStack) -> None:
+    replace(stack, MajorityClock, "_undone_ms", constant(0))
+
+
+@planted(
+    "hidden-outages-lost",
+    removes="an outage that ends with clocks that are behind counts once they are corrected",
+    profile=_CORRECTED,
+)
+def _hidden_outages_lost(stack: ExitStack) -> None:
+    replace(stack, MajorityClock, "_hidden_outage_ms", constant(0))
+
+
+@planted("sleep-not-counted", removes="delays run on while the hosts sleep", profile=_CORRECTED)
+def _sleep_not_counted(stack: ExitStack) -> None:
+    replace(stack, Stopwatch, "slept_ms", lambda _original: property(lambda _stopwatch: 0))
 
 
 _PROFILE = "older-copies"
@@ -157,3 +202,21 @@ def _starts_uncounted(stack: ExitStack) -> None:
 )
 def _copy_displaces(stack: ExitStack) -> None:
     replace(stack, Greeting, "process", lambda _original: property(lambda _greeting: ""))
+
+
+@planted(
+    "slow-leader-stays",
+    removes="a leader whose disk is much slower than a majority's transfers leadership",
+    profile="slow-leader",
+)
+def _slow_leader_stays(stack: ExitStack) -> None:
+    replace(stack, DiskSpeed, "_compare", constant(None))
+
+
+@planted(
+    "slow-leaders-take-turns",
+    removes="a leader with a slow disk keeps leading if the other disks are slow too",
+    profile="slow-leader",
+)
+def _slow_leaders_take_turns(stack: ExitStack) -> None:
+    replace(stack, disk_speed, "SLOWER_FACTOR", lambda _original: 0)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from quorate.chaos.simulation.faults import clocks
 from quorate.chaos.simulation.faults.crash_points import points
 from quorate.chaos.simulation.faults.fault import LEADER, Fault
 from quorate.chaos.simulation.hosts.clock import Dice
@@ -148,6 +149,14 @@ def slow_disk(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at + a_while(roll), "mend_disks")
 
 
+def slow_leader(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    """Slow down the leader's disk, or all disks, for long enough that a leader must react."""
+    low = roll.choice((0.1, 0.3, 1.0))
+    for target in names if roll.random() < 0.3 else [LEADER]:
+        yield Fault(at, "slow_disk", (target, low, low * 1.5))
+    yield Fault(at + roll.uniform(6.0, 16.0), "mend_disks")
+
+
 def fail_sync(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at, "fail_sync", (target_of(names, roll),))
 
@@ -159,6 +168,10 @@ def fill_disk(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
 
 def clock(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
     yield Fault(at, "skew", (target_of(names, roll), an_error(roll)))
+
+
+def all_clocks(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    yield from roll.choice(clocks.GENERATORS)(at, names, roll)
 
 
 def cut_clients(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
@@ -264,4 +277,6 @@ GENERATORS: tuple[FaultGenerator, ...] = (
     remove,
     replace,
     change_leader,
+    all_clocks,
+    slow_leader,
 )

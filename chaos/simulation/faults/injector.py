@@ -224,15 +224,25 @@ def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
     for other in wrong:
         other.host.skew_ms = 0
     if not wrong:
-        cluster.judge.clocks.note_skew(is_majority=False)
         node.host.skew_ms = int(milliseconds)
+    cluster.judge.clocks.note_skew(cluster.nodes, is_majority=False)
 
 
 def skew_all(cluster: Cluster, milliseconds: Argument) -> None:
     """Give every wall clock the same error. An error of 0 corrects them all."""
-    cluster.judge.clocks.note_skew(is_majority=True)
     for node in cluster.nodes:
         node.host.skew_ms = int(milliseconds)
+    cluster.judge.clocks.note_skew(cluster.nodes, is_majority=True)
+
+
+def correct_clock(cluster: Cluster, name: Argument) -> None:
+    """Correct the wall clock of one node, and leave the others as they are."""
+    cluster.named(str(name)).host.skew_ms = 0
+
+
+def sleep_all(cluster: Cluster, milliseconds: Argument) -> None:
+    """Let real time pass while no host runs. The monotonic clocks do not count it."""
+    cluster.world.slept_ms += int(milliseconds)
 
 
 def add_member(cluster: Cluster) -> None:
@@ -259,5 +269,6 @@ KINDS: dict[str, Callable[..., None]] = {
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
         damage_then_replace, damage_then_restart, return_from_afar,
+        correct_clock, sleep_all,
     )
 }  # fmt: skip

@@ -85,6 +85,7 @@ class World:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.slept_ms = 0  # Real time that passed while all hosts slept. `now` does not include it.
         self.events = 0
         self.processes: list[SimulatedLoop] = []  # All processes, dead ones included.
         self.acting: SimulatedLoop | None = None  # The process whose code runs now, if any.
@@ -112,6 +113,11 @@ class World:
         """Advance the clock by READ_SECONDS, and return the new time."""
         self.now += READ_SECONDS
         return self.now
+
+    @property
+    def real_ms(self) -> int:
+        """The real time since the start."""
+        return int(self.now * 1_000) + self.slept_ms
 
     def halt(self) -> None:
         """End the current `run` after the current event."""

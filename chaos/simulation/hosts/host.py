@@ -62,7 +62,10 @@ class SimulatedHost:
         return f"{self._dice.getrandbits(64):016x}"
 
     def wall_ms(self) -> int:
-        return EPOCH_MS + int(self._world.now * 1_000) + self.skew_ms
+        return EPOCH_MS + self._world.real_ms + self.skew_ms
+
+    def uptime_ms(self) -> int:
+        return self._world.real_ms
 
 
 class NoThread(Executor):

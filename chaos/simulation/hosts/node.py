@@ -71,6 +71,16 @@ class WatchedReplica(Replica):
         """The Raft engine, exposed for the invariant checks."""
         return self._engine
 
+    @property
+    def knows_wall_time(self) -> bool:
+        """Whether this process measures the cluster's wall time with its own monotonic clock."""
+        return self._clock.stopwatch.is_complete
+
+    @property
+    def slow_disk_transfers(self) -> int:
+        """The same as in `status`, which takes too long to call after every tick."""
+        return self._driver.disk_speed.times_outpaced
+
     def apply(self, index: int, term: int, command: bytes | None) -> None:
         super().apply(index, term, command)
         witness = self.node.witness

@@ -3,8 +3,9 @@
 The date is the state machine's wall time plus its calendar offset. It must never be ahead of the
 real (simulated) time, and delays must never end early. If all clocks are correct, even a leader's
 first date must include the time without a leader. At the end of the run the date must be correct.
-While the clocks of a majority are wrong, the cluster cannot know the correct time. After such a
-period, only the date at the end of the run is checked.
+While the clocks of a majority are wrong, the cluster cannot know the correct date. After such a
+period, the date is checked only at the end of the run. But it can still know how much time passes:
+while a majority keeps running, and also across outages if the clocks were only ever set back.
 """
 
 from __future__ import annotations
@@ -24,6 +25,10 @@ if TYPE_CHECKING:
 TOLERANCE_MS = 3_000  # With slow links, the state machine's clock can lag by this much.
 # How long the state machine's clock may stay wrong after the hosts' clocks are corrected.
 SETTLED_MS = 3_000
+# Wall time may lose this much in a run. It is less than the generators let the hosts sleep.
+LOST_MS_MAX = 60_000
+# Outages in a run are much shorter than this, so a correction of this size cannot look like one.
+FAR_BEHIND_MS = 3_600_000
 
 
 class Reading(NamedTuple):
@@ -32,6 +37,9 @@ class Reading(NamedTuple):
     real_ms: int
     is_majority_right: bool  # Since the previous entry.
     were_all_right: bool  # Since the start of the run.
+    is_timed: bool  # Whether a majority measures the wall time with its monotonic clocks.
+    # Whether the clocks of a majority were right at first, and since then right or far behind.
+    were_only_set_back: bool
 
 
 class HostClocks:
@@ -41,19 +49,36 @@ class HostClocks:
         self._world = world
         self._was_any_wrong = False
         self._was_majority_wrong = False  # Since the last reading.
+        self._errors_ms: set[int] = set()  # The errors that clocks had since the last reading.
+        self._was_timed = False
+        self._were_only_set_back = True
 
-    def note_skew(self, *, is_majority: bool) -> None:
+    def note_skew(self, nodes: Iterable[SimulatedNode], *, is_majority: bool) -> None:
         """Record that a fault has set one clock, or the clocks of a majority."""
         self._was_any_wrong = True
         self._was_majority_wrong |= is_majority
+        self._errors_ms.update(node.host.skew_ms for node in nodes)
 
     def read(self, nodes: Iterable[SimulatedNode], engine: Engine | None) -> Reading:
         """Return the reading for an entry that *engine* has just applied."""
-        members = [] if engine is None else [member.id for member in engine.configuration.members]
-        wrong = [each for each in nodes if each.name in members and each.host.skew_ms]
-        is_right = not self._was_majority_wrong and 2 * len(wrong) < len(members)
-        self._was_majority_wrong = False
-        return Reading(EPOCH_MS + int(self._world.now * 1_000), is_right, not self._was_any_wrong)
+        names = [] if engine is None else [member.id for member in engine.configuration.members]
+        members = [node for node in nodes if node.name in names]
+        wrong = [node.host.skew_ms for node in members if node.host.skew_ms]
+        is_right = not self._was_majority_wrong and 2 * len(wrong) < len(names)
+        if not is_right:
+            is_far_behind = all(each <= -FAR_BEHIND_MS for each in self._errors_ms if each)
+            self._were_only_set_back &= self._was_timed and is_far_behind
+        timing = [node for node in members if node.replica and node.replica.knows_wall_time]
+        is_timed = 2 * len(timing) > len(names)
+        self._was_timed |= is_timed
+        self._was_majority_wrong, self._errors_ms = False, set(wrong)
+        return Reading(
+            EPOCH_MS + self._world.real_ms,
+            is_right,
+            not self._was_any_wrong,
+            is_timed,
+            self._were_only_set_back,
+        )
 
 
 class Moment(NamedTuple):
@@ -74,15 +99,18 @@ class Timekeeping:
         self._is_known_since_ms: int | None = None
         self._late_ms = 0
         self._term_starts_ms: dict[int, int] = {}  # When each term's first entry was applied.
+        self._elapsed = ElapsedTime(machine)
 
     def note_term(self, term: int, reading: Reading) -> None:
         """Record an entry of *term*. A leader serves only after its first entry is applied."""
         self._term_starts_ms.setdefault(term, reading.real_ms)
+        self._elapsed.note(reading)
 
     def after(self, reading: Reading, *, term: int) -> Iterator[tuple[str, str]]:
         """Check the time of the entry that the state machine has just applied."""
         machine = self._machine
         real_ms = reading.real_ms
+        yield from self._elapsed.after(reading)
         if not reading.is_majority_right:
             self._was_unknowable = True
             self._is_known_since_ms = None
@@ -117,9 +145,53 @@ class Timekeeping:
 
     def finished(self) -> Iterator[tuple[str, str]]:
         """Check the date at the end of the run, when all nodes are connected again."""
+        yield from self._elapsed.finished()
         since_ms = self._is_known_since_ms
         date_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms
         real_ms = date_ms + self._late_ms
         is_known = since_ms is not None and real_ms - since_ms > SETTLED_MS
         if self._machine.version >= DATES_FROM and is_known and abs(self._late_ms) > TOLERANCE_MS:
             yield "the date is correct at the end", f"the date is {self._late_ms} ms behind"
+
+
+class ElapsedTime:
+    """Checks that wall time counts the time that passes, and no correction of the clocks."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._first: Moment | None = None  # The first entry at which a majority kept the time.
+        self._last: Moment | None = None
+        self._was_timed = False  # Whether a majority has kept the time since the last entry.
+        self._were_only_set_back = True
+
+    def note(self, reading: Reading) -> None:
+        """Record any entry, even one without a time."""
+        self._was_timed &= reading.is_timed
+        self._were_only_set_back = reading.were_only_set_back
+
+    def after(self, reading: Reading) -> Iterator[tuple[str, str]]:
+        """Check the entry that the state machine has just applied."""
+        now = Moment(reading.real_ms, self._machine.wall_time_ms)
+        last, self._last = self._last, now
+        is_knowable = self._was_timed or self._were_only_set_back
+        self._was_timed = reading.is_timed
+        if self._first is None or last is None:
+            self._first = now if reading.is_timed else None
+            return
+        # An entry may be applied long after it was written, so allow for the whole run.
+        counted_ms, run_ms = now.state_ms - last.state_ms, now.real_ms - EPOCH_MS
+        if is_knowable and counted_ms > run_ms + TOLERANCE_MS:
+            yield (
+                "a correction of the clocks is not elapsed time",
+                f"entry {self._machine.applied_index} adds {counted_ms} ms in a run of {run_ms} ms",
+            )
+
+    def finished(self) -> Iterator[tuple[str, str]]:
+        """Check that wall time includes all outages and all sleep."""
+        first, last = self._first, self._last
+        is_corrected = self._machine.calendar_offset_ms > -FAR_BEHIND_MS // 2
+        if first is None or last is None or not (self._were_only_set_back and is_corrected):
+            return
+        lost_ms = (last.real_ms - first.real_ms) - (last.state_ms - first.state_ms)
+        if lost_ms > LOST_MS_MAX:
+            yield "outages and sleep are elapsed time", f"wall time has lost {lost_ms} ms"

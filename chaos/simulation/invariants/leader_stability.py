@@ -59,7 +59,7 @@ class Calm:
         has_been_heard = self._world.now - self._leading_since[leader.name] > HEARD_SECONDS
         if not has_been_heard or not self._is_healthy(leader):
             return False
-        near = [node for node in nodes if node is not leader and self._reaches(leader, node)]
+        near = [node for node in nodes if node is not leader and self.reaches(leader, node)]
         return len(near) + 1 > len(members) // 2
 
     def seconds_alone(
@@ -89,7 +89,8 @@ class Calm:
     def _is_healthy(self, node: SimulatedNode) -> bool:
         return node.is_serving and self._is_settled(self._nodes.get(node.name))
 
-    def _reaches(self, leader: SimulatedNode, other: SimulatedNode) -> bool:
+    def reaches(self, leader: SimulatedNode, other: SimulatedNode) -> bool:
+        """Whether *other* is healthy, and so is its link to *leader*."""
         there, back = (leader.name, other.name), (other.name, leader.name)
         network = self._network
         # A link that refuses new connections also counts as faulty, because a broken connection on

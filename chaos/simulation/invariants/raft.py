@@ -21,6 +21,7 @@ from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 from quorate.chaos.simulation.invariants.membership import Members
+from quorate.chaos.simulation.invariants.slow_disks import SlowLeaders
 from quorate.chaos.simulation.observer import Observer
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.engine import Engine
@@ -147,6 +148,7 @@ class Judge:
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self._outvoting = Outvoting()
+        self._slow_leaders = SlowLeaders(self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
         self._leads: dict[str, int] = {}  # Current leaders, with their terms.
@@ -226,6 +228,8 @@ class Judge:
                 self._leads[node.name] = engine.term
                 self._took_over(node, engine)
             self._detect_transfer(node, engine)
+            for rule, what in self._slow_leaders.moved(node, self.nodes):
+                self.broken(rule, what)
         elif leads is not None:
             del self._leads[node.name]
             self._stepped_down(node, engine, leads)

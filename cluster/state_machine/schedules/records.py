@@ -247,6 +247,18 @@ class Schedules:
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 
+    def calendar_restored(self, reached_ms: int, *, set_back_ms: int) -> None:
+        """Undo `calendar_set_back`, because the clocks were corrected.
+
+        The occurrences up to *reached_ms* were handled before the clocks were set back by
+        *set_back_ms*, so they must not be caught up on.
+        """
+        if set_back_ms <= SET_BACK_MS:
+            return
+        for schedule in self.by_key.values():
+            if reached_ms - set_back_ms - SET_BACK_MS <= schedule.after_ms < reached_ms:
+                self.begin_anew(schedule, reached_ms)
+
     def timer_of(self, schedule: Schedule) -> int | None:
         """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:

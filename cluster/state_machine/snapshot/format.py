@@ -35,6 +35,7 @@ HEADER = (
     *("memory_bytes_max", "bytes_used", "bytes_ended", "machine_version"),
     "calendar_offset_ms",
     "term_starts",
+    "set_backs",
 )
 # Fields that are derived or stored separately. They must be the last fields of their records.
 _FOLLOWS = ("run", "timer", "timeout", "seat")

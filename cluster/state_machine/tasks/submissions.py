@@ -312,7 +312,7 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:
         duplicates.remember_key(state, new.kind, task_id, idempotency)
-    is_dated = False
+    is_dated = is_past_date = False
     if delay_ms > 0 and run_at_ms is None:
         run_at_ms = now.wall_ms + delay_ms
         is_early = True
@@ -321,6 +321,7 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     else:
         is_early = run_at_ms > now.wall_ms + state.calendar_offset_ms
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
+        is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
     task = blank_task(task_id, payload, kind, now, number)
     task.extras = extras
@@ -332,6 +333,8 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     ttl_ms = kind.policy.ttl_ms
     if is_dated:
         task.is_dated = True
+    elif is_past_date:
+        task.is_past_date = True
     if ttl_ms is not None:
         begins_ms = calendar.run_at_ms(state, task) or 0
         task.expires_at_ms = max(now.wall_ms, begins_ms) + ttl_ms

@@ -15,14 +15,21 @@ PROFILED = (
     "apply-beyond-durable",
     "commit-beyond-vouched",
     "commit-of-an-earlier-term",
+    "corrections-are-time",
     "damage-is-cut",
+    "hidden-outages-lost",
     "no-stickiness",
     "one-step-backtracking",
     "parcels-of-another-term",
     "read-back-is-durable",
     "read-without-a-round",
+    "set-backs-forgotten",
     "silence-for-ever",
+    "sleep-not-counted",
+    "slow-leader-stays",
+    "slow-leaders-take-turns",
     "snapshot-commits-the-log",
+    "time-not-handed-over",
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft

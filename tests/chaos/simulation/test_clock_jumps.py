@@ -38,7 +38,7 @@ def date_of_a_new_task(stage: Stage, leader: SimulatedNode, *, within: float) ->
 def test_the_leader_waits_for_the_clock_that_decides(stage: Stage) -> None:
     leader, _, slow = formed(stage)
     stage.do("slow_way", slow.name, leader.name, 0.1, 0.1)
-    stage.judge.clocks.note_skew(is_majority=True)
+    stage.judge.clocks.note_skew(stage.nodes, is_majority=True)
     leader.host.skew_ms = slow.host.skew_ms = HOUR_MS
     earliest_ms = leader.host.wall_ms() - TOLERANCE_MS
 

@@ -15,6 +15,7 @@ NUMBERS = (
         "machine_version",
         "calendar_offset_ms",
         "term_starts",
+        "set_backs",
         "memory_bytes_max",
         "newest_number",
         "newest_place",

@@ -131,7 +131,7 @@ class Reference(Rules):
         offset_ms = self.offset_ms if is_date else 0
         is_early = run_at_ms is not None and run_at_ms - offset_ms > self.wall_ms
         is_dated = is_early and is_date and self.version >= 3
-        begins_ms = (run_at_ms or 0) - (offset_ms if is_dated else 0)
+        begins_ms = (run_at_ms or 0) - (offset_ms if is_dated or self.version >= 4 else 0)
         kind = kind_of(new, self.options.get(new.kind.type))
         ttl_ms = kind.policy.ttl_ms
         task = KnownTask(

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cluster.state_machine.calendar import SET_BACKS_FROM, SET_BACKS_MAX, SetBack, was_early
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Tick
 from tests.cluster.state_machine.copying import copy_of
 
@@ -92,3 +93,51 @@ def test_older_rules_take_a_date_for_a_delay(driver):
     assert not driver.machine.state.dated.first
     driver.after(1_000)
     assert driver.status("a") == "pending"
+
+
+@pytest.fixture
+def remembering(driver):
+    driver.do(RaiseVersion(SET_BACKS_FROM))
+    return driver
+
+
+def test_a_set_back_is_remembered_until_it_is_undone(remembering):
+    remembering.do(SetCalendar(HOUR_MS))
+    remembering.do(SetCalendar(0, hides_outage=True))
+    remembering.do(SetCalendar(-HOUR_MS))
+    remembering.do(SetCalendar(-10))
+
+    date_ms = remembering.wall_ms + HOUR_MS
+    assert copy_of(remembering.machine).set_backs == [SetBack(HOUR_MS, date_ms, True)]
+    remembering.do(SetCalendar(HOUR_MS))
+    assert remembering.machine.set_backs == []
+
+
+def test_only_the_newest_set_backs_are_remembered(remembering):
+    for hours in range(1, SET_BACKS_MAX + 2):
+        remembering.do(SetCalendar(-hours * HOUR_MS))
+
+    offsets = [each.offset_ms // -HOUR_MS for each in remembering.machine.set_backs]
+    assert offsets == list(range(1, SET_BACKS_MAX + 1))
+
+
+def test_a_set_back_under_older_rules_is_known_by_its_offset(calendar):
+    calendar.do(SetCalendar(-HOUR_MS))
+    assert calendar.machine.state.set_backs == ()
+
+    calendar.do(RaiseVersion(SET_BACKS_FROM))
+    calendar.do(SetCalendar(-2 * HOUR_MS))
+
+    assert [each.offset_ms for each in calendar.machine.set_backs] == [0, -HOUR_MS]
+
+
+def test_a_past_date_is_no_delay_after_the_clocks_were_set_forward(remembering):
+    remembering.do(SetCalendar(HOUR_MS))
+    date_ms = remembering.wall_ms + HOUR_MS - 1
+
+    remembering.submit("a", run_at_ms=date_ms, ttl_ms=500)
+
+    assert remembering.task("a").run_at_ms == date_ms
+    assert not was_early(copy_of(remembering.machine).state.task("default", "a"))
+    remembering.after(500)
+    assert remembering.status("a") == "expired"

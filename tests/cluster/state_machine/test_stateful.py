@@ -312,6 +312,11 @@ class Clients(RuleBasedStateMachine):
     def correct_the_calendar(self, offset_ms):
         self.do(SetCalendar(offset_ms))
 
+    @precondition(lambda self: self.reference.version >= 4)
+    @rule(offset_ms=st.sampled_from([1_400, DAY_MS]))
+    def set_the_calendar_ahead(self, offset_ms):
+        self.do(SetCalendar(offset_ms))
+
     @rule(commands=st.lists(ANYTHING, min_size=2, max_size=5), ms=st.sampled_from([0, 100, 1_000]))
     def happen_together(self, commands, ms):
         self.pass_time(ms)

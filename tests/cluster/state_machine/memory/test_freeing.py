@@ -63,7 +63,7 @@ def test_every_part_is_let_go():
         name
         for name in State.__slots__
         if isinstance(getattr(State(lease_ms=1, heartbeat_ms=1), name), int | None)
-    }
+    } | {"set_backs", "term_starts"}  # Short tuples of numbers.
     assert set(freeing._STATE_PARTS) == set(State.__deletable__)
     assert set(freeing._STATE_PARTS) == set(State.__slots__) - small
     assert set(freeing._SPACE_PARTS) == set(Space.__deletable__) == set(Space.__slots__)

@@ -1,0 +1,84 @@
+"""Checks that a leader transfers leadership if its disk is slow, and only if that can help.
+
+The checks read the true speeds of the simulated disks, which the product can only estimate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from quorate.chaos.simulation.invariants.leader_stability import Calm
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.node import SimulatedNode
+
+SLOW_SECONDS = 0.1
+SLOWER_FACTOR = 10  # A leader must give way if it is this much slower than a majority.
+# It may first spend this many writes, and this long in writes, to find that out.
+WRITES_MAX = 5
+SECONDS_MAX = 5.0
+
+
+@dataclass(slots=True)
+class _Leadership:
+    """What is known about one node's current term as the leader."""
+
+    term: int
+    transfers: int  # The node's count of transfers because of its disk.
+    durable_index: int = 0
+    sync_seconds: float = 0.0  # The least time that the node's last write took.
+    slow_writes: int = 0  # Such writes in a row while a healthy majority was much faster.
+    was_slower: bool = False  # Whether a majority's disks were faster at any time.
+
+
+class SlowLeaders:
+    """Follows each leader's writes."""
+
+    def __init__(self, calm: Calm, latency_seconds: float) -> None:
+        self._calm = calm
+        self._latency_seconds = latency_seconds
+        self._leaders: dict[str, _Leadership] = {}
+
+    def moved(
+        self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
+    ) -> Iterator[tuple[str, str]]:
+        """Check *leader* after a tick."""
+        assert leader.replica is not None
+        engine, transfers = leader.replica.engine, leader.replica.slow_disk_transfers
+        known = self._leaders.get(leader.name)
+        if known is None or known.term != engine.term:
+            known = self._leaders[leader.name] = _Leadership(engine.term, transfers)
+        if transfers > known.transfers and not known.was_slower:
+            yield (
+                "a leader gives way only to faster disks",
+                f"{leader.name} began a transfer, but no majority has faster disks",
+            )
+        known.transfers = transfers
+        low, high = leader.host.disk.sync_seconds
+        others = [n for n in nodes if n is not leader and engine.configuration.member(n.name)]
+        needed = engine.configuration.votes_needed
+        known.was_slower |= sum(high > 2 * n.host.disk.sync_seconds[0] for n in others) >= needed
+        if engine.log.durable_index == known.durable_index:
+            return
+        known.durable_index = engine.log.durable_index
+        is_outpaced = low >= SLOW_SECONDS and self._count_fast(leader, others) >= needed
+        known.slow_writes = (
+            known.slow_writes + 1 if is_outpaced and low == known.sync_seconds else 0
+        )
+        known.sync_seconds = low
+        if known.slow_writes > max(WRITES_MAX, SECONDS_MAX / low):
+            yield (
+                "a leader with a slow disk gives way",
+                f"{leader.name} still leads after {known.slow_writes} writes of {low:g} s or more",
+            )
+
+    def _count_fast(self, leader: SimulatedNode, others: Sequence[SimulatedNode]) -> int:
+        """How many healthy members acknowledge an entry much sooner than *leader* writes it."""
+        limit = leader.host.disk.sync_seconds[0] / SLOWER_FACTOR
+        return sum(
+            self._calm.reaches(leader, node)
+            and node.host.disk.sync_seconds[1] + self._latency_seconds <= limit
+            for node in others
+        )

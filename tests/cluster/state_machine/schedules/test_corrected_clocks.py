@@ -1,0 +1,44 @@
+"""When clocks that were set back are corrected, a schedule continues where it was."""
+
+import pytest
+
+from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
+from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
+from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
+from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
+
+DAY_MS = 24 * 60 * MINUTE_MS
+
+
+@pytest.fixture
+def planner():
+    planner = Planner()
+    planner.do(RaiseVersion(SET_BACKS_FROM))
+    planner.leave_alone(DAY_MS)
+    return planner
+
+
+@pytest.mark.parametrize("back_ms", [DAY_MS, 3_000])
+@pytest.mark.parametrize("catch_up", CatchUp)
+def test_the_time_that_the_clocks_jump_over_again_is_not_caught_up_on(planner, catch_up, back_ms):
+    planner.put(overlap=Overlap.ALLOW, catch_up=catch_up)
+    planner.pass_time(MINUTE_MS)
+    planner.do(SetCalendar(-back_ms))
+    planner.pass_time(4_000)
+
+    planner.do(SetCalendar(0))
+    planner.pass_time(0)
+    planner.pass_time(MINUTE_MS)
+
+    assert planner.minutes() == [24 * 60 + 1, 24 * 60 + 2]
+    assert planner.counts() == (2, 0, 0)
+
+
+def test_a_schedule_that_was_not_restarted_keeps_its_overdue_time(planner):
+    planner.put(catch_up=CatchUp.LATEST, every_ms=30 * MINUTE_MS)
+    planner.leave_alone(40 * MINUTE_MS)
+
+    planner.do(SetCalendar(-5 * MINUTE_MS), SetCalendar(0))
+    planner.pass_time(0)
+
+    assert planner.minutes() == [24 * 60 + 30]
