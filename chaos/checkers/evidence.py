@@ -35,6 +35,7 @@ class Sight(NamedTuple):
     state_hash: str
     hears: tuple[str, ...] = ()  # The members that this node heard from in the last second.
     leader: str | None = None  # The node that this node believes to be the leader.
+    is_only_member: bool = False
 
 
 class Fault(NamedTuple):

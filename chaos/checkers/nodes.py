@@ -66,7 +66,8 @@ def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Si
     """Return an *earlier* observation of a term that the node must still know at *after*, if any.
 
     A node that is killed may lose a term that it was still writing. It has not acted in such a
-    term, because it sends no message until the term is on disk. So a leader's term is stored.
+    term, because it sends no message until the term is on disk. So a leader's term is stored,
+    unless it is the only member, which wins its election without a message.
     """
     last = earlier[-1]
     if _has_begun_anew(evidence, last, after):
@@ -81,7 +82,9 @@ def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Si
     ]
     stored_until = min(kills, default=FOREVER) - STORE_SECONDS
     stored = (
-        each for each in reversed(earlier) if each.role == "leader" or each.at <= stored_until
+        each
+        for each in reversed(earlier)
+        if each.at <= stored_until or (each.role == "leader" and not each.is_only_member)
     )
     return next((each for each in stored if each.term > after.term), None)
 

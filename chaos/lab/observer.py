@@ -180,6 +180,7 @@ class Observer:
             view["state_hash"],
             _heard(name, view["members"]),
             view["leader"],
+            len(view["members"]) == 1,
         )
 
 

@@ -34,7 +34,8 @@ class Observer:
         engine = node.replica.engine
         role = "leader" if engine.is_leader else "follower"
         shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
-        self.sights.append(Sight(self._world.now, node.name, role, *shown))
+        sight = Sight(self._world.now, node.name, role, *shown)
+        self.sights.append(sight._replace(is_only_member=len(engine.configuration.members) == 1))
 
     def applied(self, node: SimulatedNode, entry: Entry, state_hash: bytes) -> None:
         """*node* applied *entry*."""

@@ -326,6 +326,14 @@ def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
     assert KNOWN["raft"].check(Evidence(sights=sights, faults=faults)).status is status
 
 
+def test_the_only_member_may_lead_a_term_that_it_had_no_time_to_store() -> None:
+    leading = Sight(10.0, "node1", "leader", 5, 0, 0, "", is_only_member=True)
+
+    evidence = Evidence(sights=[leading, *_terms((10.5, 4))], faults=[_kill(10.1)])
+
+    assert KNOWN["raft"].check(evidence).status is Status.HELD
+
+
 def _terms(*seen: tuple[float, int]) -> list[Sight]:
     return [Sight(at, "node1", "follower", term, 0, 0, "") for at, term in seen]
 
