@@ -174,7 +174,9 @@ class ElapsedTime:
         now = Moment(reading.real_ms, self._machine.wall_time_ms)
         last, self._last = self._last, now
         is_knowable = self._was_timed or self._were_only_set_back
-        self._was_timed = reading.is_timed
+        # Until the clocks are corrected, nobody knows how long an outage that they hide was.
+        is_hidden = any(each.hides_outage for each in self._machine.set_backs)
+        self._was_timed = reading.is_timed and not is_hidden
         if self._first is None or last is None:
             self._first = now if reading.is_timed else None
             return

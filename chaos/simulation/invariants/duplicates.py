@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.commands import (
     Submit,
     Submitted,
     SubmittedTask,
-    Ticked,
+    Tick,
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -61,7 +61,7 @@ class DuplicatePromises:
         for command, reply in answered:
             if isinstance(command, SetKeyRetention):
                 self._retention_ms = command.retention_ms
-            elif isinstance(reply, Ticked):
+            elif isinstance(command, Tick):
                 self._forget_keys()
             elif isinstance(command, Submit):
                 yield from self._submitted(command, reply)
