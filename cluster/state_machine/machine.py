@@ -146,6 +146,11 @@ class StateMachine:
         return self.state.now.wall_ms
 
     @property
+    def has_suspects(self) -> bool:
+        """Whether tasks are waiting that may have crashed a worker."""
+        return bool(self.state.ready.suspects)
+
+    @property
     def unplanned_schedules(self) -> int:
         """How many schedules are waiting for the leader to compute their next run times."""
         return len(self.state.schedules.unplanned)

@@ -148,7 +148,8 @@ class Polls:
     async def _run(self, poll: Poll, bell: Bell, until: float) -> Given:
         closing: asyncio.Task[Given] | None = None
         try:
-            if asyncio.get_running_loop().time() < until:
+            # Suspects are leased at the end of a log entry, so the offer must outlast its entry.
+            if asyncio.get_running_loop().time() < until or self._replica.machine.has_suspects:
                 offered = await self._offer(poll.offer(), poll.timeout_seconds)
                 poll.is_open = True
                 if len(offered.reply) >= poll.slots:

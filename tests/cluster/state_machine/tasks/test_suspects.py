@@ -431,3 +431,14 @@ def test_crashes_of_version_3_still_count():
     fleet.lose(1)
 
     assert fleet.status("a") == "failed"
+
+
+def test_the_machine_says_whether_suspects_are_waiting():
+    fleet = Fleet()
+    fleet.submit("a")
+    fleet.lose(1)
+    assert not fleet.machine.has_suspects
+
+    fleet.lose(1)
+
+    assert fleet.machine.has_suspects
