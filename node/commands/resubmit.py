@@ -27,6 +27,7 @@ from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo
 
 LOOKUPS_MAX = 200  # How many tasks are looked up in the cluster at a time.
+INDEX_MAX = (1 << 63) - 1
 # The fields of a task that are also fields of a submission. `unique` is not among them, because
 # only a digest of its key is stored.
 _COPIED = (
@@ -39,7 +40,7 @@ _COPIED = (
 @click.argument("source", type=click.Path(exists=True, path_type=Path))
 @click.option(
     "--from-index",
-    type=click.IntRange(0),
+    type=click.IntRange(0, INDEX_MAX),
     default=0,
     help="Only tasks that were submitted in this log entry or a later one.",
 )
