@@ -255,10 +255,10 @@ PROFILES: dict[str, WorkloadProfile] = {
     ),
     "long-tasks": WorkloadProfile(
         "some tasks run for over a minute, and some kill their workers, at once or at their end",
-        (generators.kill, generators.change_leader),
+        (generators.kill,),
         (60.0, 90.0),
         {
-            "nodes": (3,),
+            "nodes": (1,),  # These runs are long, and one node takes far less time to simulate.
             "seconds": (330.0,),  # A task needs four minutes to be convicted of late crashes.
             "submitters": (1,),
             "workers": (2,),

@@ -37,7 +37,9 @@ REPEATS_MAX = 6
 QUEUES = ("default", "mail")
 DEADLY = "deadly"  # The type of tasks that kill their workers.
 LONG = "long"  # The type of tasks that run for more than a minute.
-LONG_DEADLY = "long-deadly"  # The type of tasks that kill their workers after more than a minute.
+# The type of tasks that kill their workers: at once if they start beside other tasks, and otherwise
+# after more than a minute.
+LONG_DEADLY = "long-deadly"
 TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
 LIMITS = ("api", "disk")

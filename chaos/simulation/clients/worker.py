@@ -104,6 +104,8 @@ class Worker(Client):
                 return False
             if lease.token in going:
                 continue
+            if lease.type == LONG_DEADLY and len(leases) > 1:
+                return False
             if lease.type in (LONG, LONG_DEADLY):
                 self._going[lease] = self.world.now + LONG_SECONDS
             else:
