@@ -249,6 +249,8 @@ async def searches(node: Node) -> None:
         await node.ask(f"GET /tasks?text=7&queue={name}", f"GET /tasks?queue={name}")
     await node.fill("submit", [{"type": "t", "data": [1 / 3] * 7_000, "queue": "some"}] * 100)
     await node.ask("GET /tasks?text=7&queue=some", "GET /tasks?queue=some&limit=1")
+    many = [("tasks", {"text": "3", "queue": "some", "limit": 1})] * 20
+    await node.measure("20 searches in one message", node.calls(*many))
     await node.measure("delete by text", node.delete({"text": "77", "queue": "some"}))
     await node.ask("GET /cluster/log?limit=1000&events=true", "GET /cluster/backup")
     for query in ("kind=failed", "queue=none", "queue=default"):

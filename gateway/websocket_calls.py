@@ -37,7 +37,7 @@ from quorate.gateway.wire.frames import (
     Cancelled,
     Told,
 )
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
 from quorate.gateway.wire.send_buffer import Outbox
 
 _WORKERS = (Role.WORK,)
@@ -210,7 +210,7 @@ class CallsInFlight:
             with attached(called.extras):  # Adds the trace ids to the log line.
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
             if is_large:
-                await aside(called.members.clear)  # Freeing a million values takes time.
+                await aside(free_gradually, called.members)
             self._reply_problem(number, problem)
         finally:
             # If this call was cancelled, a new call may already use its number.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from contextlib import contextmanager
 
@@ -30,3 +31,26 @@ def counting_steps():
         yield steps
     finally:
         sys.setprofile(before)
+
+
+def most_lists_in_one_step(function, *arguments):
+    """Call *function*. Return its result, and the most lists that C code made without a pause.
+
+    Another thread can get the GIL only while Python code runs.
+    """
+    most, lists = 0, gc.get_count()[0]
+    before, was_collecting = sys.getprofile(), gc.isenabled()
+
+    def note(_frame, _event, _argument):
+        nonlocal most, lists
+        now = gc.get_count()[0]  # The containers made since the last collection, minus freed ones.
+        most, lists = max(most, now - lists), now
+
+    gc.disable()
+    sys.setprofile(note)
+    try:
+        return function(*arguments), most
+    finally:
+        sys.setprofile(before)
+        if was_collecting:
+            gc.enable()

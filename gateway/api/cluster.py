@@ -19,6 +19,7 @@ from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.problems import RETRY_LATER, Problem
 from quorate.gateway.schema.queries import STALE
 from quorate.gateway.schema.requests import WAIT_SECONDS_MAX
+from quorate.gateway.server import turns
 from quorate.gateway.server.calls import Call, Reply
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.wire.ids import wall_ms
@@ -186,10 +187,12 @@ async def cluster_log(call: Call) -> Reply:
     )
     entries = await aside(raw.views)
     commit_seconds = call.service.replica.commit_seconds
-    shown = [
-        serializers.log_entry(entry, commit_seconds(entry.index), has_events=wanted.has_events)
-        for entry in entries
-    ]
+    shown = await turns.each(
+        lambda entry: serializers.log_entry(
+            entry, commit_seconds(entry.index), has_events=wanted.has_events
+        ),
+        entries,
+    )
     return Reply({"entries": shown, "first": raw.first, "last": raw.last})
 
 

@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.queries import (
     FailureGroup,
     ListTasks,
     Query,
+    Span,
     TaskPage,
 )
 from quorate.cluster.state_machine.searches import joined
@@ -59,7 +60,7 @@ async def list_failures(call: Call) -> Reply:
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = replace(query, until_ms=until_ms)
     until = _end_of_search()
-    answered = await call.service.read(query, reading)
+    answered = await call.service.read(query, await _own_turn(call.service, reading))
     groups: dict[tuple[str, str], FailureGroup] = {}
     others = 0
     while True:
@@ -113,7 +114,7 @@ async def _act(call: Call, kind: OperationKind) -> Reply:
 
 async def _count(service: Service, query: CountTasks) -> Reply:
     until = _end_of_search()
-    answered = await service.read(query, FRESH)
+    answered = await service.read(query, await _own_turn(service, FRESH))
     matching = answered.value.matching
     while answered.value.next is not None:
         query = replace(query, cursor=answered.value.next)
@@ -125,6 +126,7 @@ async def _count(service: Service, query: CountTasks) -> Reply:
 async def _found(service: Service, query: ListTasks, reading: Reading) -> Answered[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     until = asyncio.get_running_loop().time() + PAGE_SECONDS
+    reading = await _own_turn(service, reading)
     answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
     tasks, following = answered.value
     while following is not None and len(tasks) < query.limit and _is_before(until):
@@ -140,6 +142,17 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
             break
         tasks, following = (*tasks, *found), answered.value.next
     return replace(answered, value=TaskPage(tasks, following))
+
+
+async def _own_turn(service: Service, reading: Reading) -> Reading:
+    """Wait until the state is fresh enough, and for a turn in which no other search starts.
+
+    One message can bring a thousand searches. The result is the reading for the first step.
+    """
+    readable = await service.read(Span(), reading)
+    async with service.search_starts:
+        await asyncio.sleep(0)
+    return Reading(Consistency.STALE, readable.index)
 
 
 async def _next(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:

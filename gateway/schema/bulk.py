@@ -9,17 +9,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 
 import msgpack
 
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.request_bodies import BATCH_TASKS_MAX
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.gateway.wire import pieces
+from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 
 LINES = "application/x-ndjson"
 VALUES_MAX = 1_000_000
 _LINE = re.compile(rb"[^\s][^\n]*")  # A line that is not blank.
+_LEVELS_MAX = DEPTH_MAX + 1  # A frame adds one level to its body.
 _QUOTES_MAX = 2 * VALUES_MAX  # Each string has two quotes.
 
 
@@ -53,24 +56,23 @@ def refuse_too_many_packed(content: bytes) -> None:
     """
     values = 0
 
-    def count(items: Iterable[object]) -> None:
+    def count(items: Iterable[object]) -> int:
         nonlocal values
-        values += 1 + len(list(items))
-        if values > VALUES_MAX:
-            raise _too_many()
+        size = 1 + len(list(items))
+        values += size
+        return size
 
-    try:
-        msgpack.unpackb(
-            content,
-            list_hook=count,
-            object_pairs_hook=count,
-            strict_map_key=False,
-            max_array_len=VALUES_MAX,
-            max_map_len=VALUES_MAX,
-        )
-    except (ValueError, msgpack.UnpackException) as error:
-        if "exceeds max_" in str(error):
-            raise _too_many() from None
+    with suppress(ValueError, RecursionError, msgpack.UnpackException):
+        for part in pieces.of_msgpack(content, levels_max=_LEVELS_MAX):
+            if isinstance(part, pieces.Opened):
+                values += 1 + part.length
+            elif isinstance(part, bytes):
+                own = msgpack.unpackb(
+                    part, list_hook=count, object_pairs_hook=count, strict_map_key=False
+                )
+                values -= own  # The items of a piece were counted with their container.
+            if values > VALUES_MAX:
+                raise _too_many()
 
 
 def _line(content: bytes, line: re.Match[bytes]) -> object:
@@ -83,18 +85,14 @@ def _line(content: bytes, line: re.Match[bytes]) -> object:
 
 def _refuse_too_many_in_json(content: bytes) -> None:
     """Refuse JSON with too many values. Their number is estimated from commas and brackets."""
-    if _separators(content) <= VALUES_MAX:
+    if pieces.separators(content) <= VALUES_MAX:
         return
     plain = content.replace(rb"\\", b"").replace(rb"\"", b"")
     if (
         plain.count(b'"') > _QUOTES_MAX
-        or _separators(b"".join(plain.split(b'"')[::2])) > VALUES_MAX
+        or pieces.separators(b"".join(plain.split(b'"')[::2])) > VALUES_MAX
     ):
         raise _too_many()
-
-
-def _separators(content: bytes) -> int:
-    return sum(content.count(sign) for sign in (b",", b"[", b"{"))
 
 
 def _too_many() -> Problem:

@@ -31,7 +31,7 @@ from quorate.gateway.wire.frames import (
     Called,
 )
 from quorate.gateway.wire.ids import normalized
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
 
 T = TypeVar("T")
 
@@ -191,7 +191,12 @@ def _parsed(content: bytes, media: str, parse: Callable[[Body], T], many: str | 
         value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
     except Undecodable as error:
         raise Problem("undecodable", str(error)) from None
-    return parse(Body(value, _WRITTEN_IN[media]))
+    try:
+        return parse(Body(value, _WRITTEN_IN[media]))
+    except Problem as problem:
+        if len(content) > INLINE_BYTES_MAX:
+            free_gradually(value, problem)
+        raise
 
 
 def _decoded(content: bytes, media: str) -> object:

@@ -96,6 +96,8 @@ class Service:
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
+    # Held for one turn of the event loop before the first step of a search.
+    search_starts: asyncio.Lock = field(default_factory=asyncio.Lock)
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)
     readiness: Readiness = field(init=False)

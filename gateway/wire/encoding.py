@@ -13,7 +13,8 @@ import json
 import math
 import sys
 from codecs import BOM_UTF8
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from enum import StrEnum
 from functools import partial
 from typing import Annotated, Any
@@ -21,6 +22,7 @@ from typing import Annotated, Any
 import msgpack
 import msgspec
 
+from quorate.gateway.wire import pieces
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
 
 DEPTH_MAX = 64
@@ -61,26 +63,20 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     Raises:
         Undecodable: the body is invalid. The message says why and, if known, where.
     """
-    if written_in is _MSGPACK:
-        try:
-            value: object = _unpack_common(body)
-            if pack(value) == body:  # This comparison fails if the body has duplicate keys.
-                return value
-        except (msgspec.DecodeError, UnicodeDecodeError):
-            # The body is unusual or invalid. The slower checks below tell which, and report any
-            # error.
-            pass
+    levels = DEPTH_MAX + around
     try:
-        value = _from_json(body) if written_in is _JSON else _from_msgpack(body)
+        if written_in is _JSON:
+            return _checked(_from_json(body), levels)
+        if len(body) <= pieces.WHOLE_BYTES_MAX:
+            return _from_msgpack(body, levels)
+        return _from_msgpack_pieces(body, levels)
     except RecursionError:
-        raise _too_deep(around) from None
-    _check_tree(value, around)
-    return value
+        raise Undecodable(f"nested deeper than {min(levels, DEPTH_MAX)} levels") from None
 
 
 def encode(value: object, written_in: Format) -> bytes:
     """Encode *value* compactly in the given format."""
-    return pack(value) if written_in is _MSGPACK else _json_text(value).encode()
+    return pack(value) if written_in is _MSGPACK else _json_text(_compact, value).encode()
 
 
 class Stored:
@@ -128,7 +124,7 @@ def is_same(one: object, other: object) -> bool:
 
 def canonical(value: object) -> str:
     """Return a string that is the same for equal values. Use it only for comparisons."""
-    return json.dumps(value, sort_keys=True, default=_tagged)
+    return _json_text(_sorted, value)
 
 
 def json_bytes_min(body: bytes) -> int:
@@ -155,7 +151,10 @@ def decode_stored(payload: bytes, content_type: str) -> object:
 def _from_json(body: bytes) -> object:
     try:
         text = body.removeprefix(BOM_UTF8).decode()  # Windows editors add a byte order mark.
-        value = _json_value(text)
+        is_small = (
+            len(body) <= INLINE_BYTES_MAX or pieces.separators(body) <= pieces.WHOLE_VALUES_MAX
+        )
+        value = _json_value(text) if is_small else _json_value_in_pieces(text)
     except UnicodeDecodeError as error:
         raise Undecodable(f"not UTF-8: invalid byte at offset {error.start}") from None
     except json.JSONDecodeError as error:
@@ -170,11 +169,42 @@ def _from_json(body: bytes) -> object:
     return value
 
 
-def _from_msgpack(body: bytes) -> object:
+def _from_msgpack(body: bytes, levels: int) -> Any:
     try:
-        return msgpack.unpackb(
+        value = _unpack_common(body)
+        # The comparison fails if the body has duplicate keys.
+        if levels >= _TYPED_LEVELS and pack(value) == body:
+            return value
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        # The body is unusual or invalid. The slower checks below tell which, and report any error.
+        pass
+    with _reading_msgpack():
+        value = msgpack.unpackb(
             body, object_pairs_hook=_pure_members, strict_map_key=False, ext_hook=_extension
         )
+    return _checked(value, levels)
+
+
+def _from_msgpack_pieces(body: bytes, levels: int) -> object:
+    opened: list[list[object]] = [[]]  # The items so far of the body and of each open container.
+    with _reading_msgpack():
+        for part in pieces.of_msgpack(body, levels_max=levels):
+            if isinstance(part, pieces.Opened):
+                opened.append([])
+            elif isinstance(part, pieces.Closed):
+                items = opened.pop()
+                pairs = zip(*[iter(items)] * 2, strict=True)
+                opened[-1].append(_pure_members(pairs) if part.is_map else items)
+            else:
+                depth = len(opened) - 1
+                opened[-1] += _from_msgpack(part, levels - depth + 1)  # A piece is an array itself.
+    return opened[0][0]
+
+
+@contextmanager
+def _reading_msgpack() -> Iterator[None]:
+    try:
+        yield
     except Undecodable:
         raise
     except (ValueError, msgpack.UnpackException) as error:
@@ -243,14 +273,15 @@ def _extension(code: int, _content: bytes) -> object:
     raise Undecodable(f"msgpack extension type {code} is not supported")
 
 
-def _too_deep(around: int) -> Undecodable:
-    return Undecodable(f"nested deeper than {DEPTH_MAX + min(around, 0)} levels")
+def _checked(value: object, levels: int) -> object:
+    """Check all values, level by level, so that deep nesting cannot exhaust the stack.
 
-
-def _check_tree(value: object, around: int) -> None:
-    """Check all values, level by level, so that deep nesting cannot exhaust the stack."""
+    Raises:
+        Undecodable: a value is not supported.
+        RecursionError: *value* has more than *levels* levels.
+    """
     level: list[object] = [value]
-    for _ in range(DEPTH_MAX + around):
+    for _ in range(levels):
         below: list[object] = []
         for item in level:
             kind = type(item)
@@ -261,13 +292,14 @@ def _check_tree(value: object, around: int) -> None:
             elif kind not in _PLAIN:
                 _check_number(item)
         if not below:
-            return
+            return value
         level = below
     for item in level:
         if isinstance(item, dict | list):
-            raise _too_deep(around)
+            raise RecursionError
         if type(item) not in _PLAIN:
             _check_number(item)
+    return value
 
 
 def _check_number(item: object) -> None:
@@ -280,9 +312,24 @@ def _check_number(item: object) -> None:
         raise Undecodable("a number is not finite, or does not fit into a double")
 
 
+def _json_text(encoder: json.JSONEncoder, value: object) -> str:
+    try:
+        is_small = len(pack(value)) <= pieces.WHOLE_BYTES_MAX  # Packing is far faster than JSON.
+    except (
+        TypeError,
+        ValueError,
+        OverflowError,
+        RecursionError,
+        msgspec.EncodeError,
+        _OtherFormat,
+    ):
+        is_small = False  # The encoder decides whether this is an error.
+    return encoder.encode(value) if is_small else pieces.json_text(encoder, value)
+
+
 def _refuse_lone_surrogates(value: object) -> None:
     try:
-        json.dumps(value, ensure_ascii=False, default=_tagged).encode()
+        _json_text(_lenient, value).encode()
     except UnicodeEncodeError:
         raise Undecodable("a string contains a lone surrogate, which is not a character") from None
 
@@ -292,7 +339,12 @@ _json_response = msgspec.json.Encoder(enc_hook=partial(_copied, _JSON)).encode
 _unpack_common = msgspec.msgpack.Decoder(_common_values()).decode
 # Do not use msgspec for JSON payloads: it writes bytes and floats differently from the payloads
 # that are already stored.
-_json_text = json.JSONEncoder(
+_compact = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_tagged
-).encode
+)
+_sorted = json.JSONEncoder(sort_keys=True, default=_tagged)
+_lenient = json.JSONEncoder(ensure_ascii=False, default=_tagged)
 _json_value = json.JSONDecoder(object_pairs_hook=_members, parse_constant=_constant).decode
+_json_value_in_pieces = pieces.JsonDecoder(
+    object_pairs_hook=_members, parse_constant=_constant
+).decode

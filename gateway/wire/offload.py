@@ -34,6 +34,24 @@ async def aside(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     return await asyncio.get_running_loop().run_in_executor(_thread, run)
 
 
+def free_gradually(body: object, error: BaseException | None = None) -> None:
+    """Empty a *body* that was refused with *error*, and free its values one by one.
+
+    Freeing two million lists at once would keep the GIL for 50 ms.
+    """
+    _free_locals(error)
+    if not isinstance(body, dict | list):
+        return
+    values = [body.copy()]
+    body.clear()
+    while values:
+        value = values.pop()
+        if type(value) is dict:
+            values += value.values()
+        elif type(value) is list:
+            values += value
+
+
 def _free_locals(error: BaseException | None) -> None:
     """Free what the frames of *error* hold, such as the million values of a refused body.
 

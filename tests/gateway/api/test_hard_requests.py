@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import weakref
+from itertools import pairwise
 
 import pytest
 
@@ -10,7 +11,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.errors import InvalidRequest
 from quorate.gateway.schema import field_types
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import aside, free_gradually
 from tests.steps import counting_steps
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -101,6 +102,22 @@ async def test_a_refused_body_is_freed_before_its_error_reaches_the_loop() -> No
     assert not alive
 
 
+async def test_the_values_of_a_body_are_freed_in_separate_steps() -> None:
+    class Value:
+        def __del__(self):
+            freed_at.append(steps.total)
+
+    freed_at, shared = [], [1]
+    body = {"data": [{"a": [Value()]} for _ in range(10)], "shared": shared}
+
+    with counting_steps() as steps:
+        free_gradually(body)
+
+    assert len(freed_at) == 10
+    assert all(later - earlier > 2 for earlier, later in pairwise(freed_at))
+    assert (body, shared) == ({}, [1])
+
+
 @pytest.mark.usefixtures("http")
 async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
     weights = {f"tenant-{number}": 2 for number in range(1_000)}
@@ -113,3 +130,44 @@ async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
 
     assert sum(queue["settings"]["tenant_weights"] == weights for queue in queues) == 10
     assert steps.most_in_one_turn < 10_000
+
+
+@pytest.mark.usefixtures("http")
+@pytest.mark.parametrize(
+    ("name", "more"), [("tasks", {}), ("failures", {}), ("delete_tasks", {"dry_run": True})]
+)
+async def test_searches_of_one_message_do_not_all_start_in_one_turn(url, name, more) -> None:
+    async def most_steps(count):
+        with counting_steps() as steps:
+            asked = [connection.ask(name, search) for _ in range(count)]
+            assert [(await each).status for each in asked] == [200] * count
+        return steps.most_in_one_turn
+
+    search = {"queue": f"searched-{name}", "text": "absent", **more}
+    connection = await Connection.open(url)
+    tasks = [{"type": "t", "data": 0, "queue": search["queue"]}] * 300
+    await connection.ask("submit_batch", {"tasks": tasks})
+    if name == "failures":
+        worker = await connection.ask("register", {"queues": [search["queue"]], "slots": 300})
+        leased = await connection.ask("lease", {"id": worker.value["worker_id"], "max": 300})
+        reports = [{"id": t["id"], "lease_token": t["lease_token"]} for t in leased.value["tasks"]]
+        for failed in [connection.ask("fail", r | {"error": "e", "retry": False}) for r in reports]:
+            await failed
+
+    one, ten = await most_steps(1), await most_steps(10)
+    await connection.close()
+
+    assert ten < 3 * one
+
+
+@pytest.mark.usefixtures("http")
+async def test_a_long_page_of_the_log_is_written_in_several_turns(url) -> None:
+    async with Client(url) as client:
+        for number in range(300):
+            await client.call("submit", {"type": "t", "data": number})
+
+        with counting_steps() as steps:
+            page = await client.call("cluster_log", {"limit": 300, "events": True})
+
+    assert len(page["entries"]) == 300
+    assert steps.most_in_one_turn < steps.total / 2
