@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.tasks.error_patterns import (
     pattern_of,
     surcharge_of_pattern,
 )
+from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.views import task_view
 
@@ -44,10 +45,10 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    looks = state.space(query.namespace).listing.search(bound, wanted, query.sees)
+    listing = state.space(query.namespace).listing
     found: list[TaskView] = []
     examined = 0
-    for look in looks:
+    for look in listing.search(bound, wanted, query.sees):
         if look.task is not None:
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
@@ -55,9 +56,10 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
         bound = look.cursor
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX:
-            break
-    is_more = next(looks, None) is not None
-    return TaskPage(tuple(found), bound if is_more else None)
+            # Look ahead without the filters, which may take as long for one task as this step did.
+            is_more = next(listing.search(bound, TaskFilter()), None) is not None
+            return TaskPage(tuple(found), bound if is_more else None)
+    return TaskPage(tuple(found), None)
 
 
 def count_tasks(state: State, query: CountTasks) -> TaskCount:

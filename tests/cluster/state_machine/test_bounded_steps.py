@@ -133,3 +133,17 @@ def test_a_page_has_fewer_workers_if_they_have_many_types(driver):
     page = driver.machine.answer(ListWorkers())
 
     assert (len(page.workers), page.next is None) == (3, False)
+
+
+def test_a_step_unpacks_no_payload_to_learn_whether_more_tasks_follow(driver):
+    def steps_of_search():
+        with counting_steps() as steps:
+            driver.machine.answer(ListTasks(TaskFilter(text="7"), 50))
+        return steps.total
+
+    large = NUMBERS | {"payload": msgpack.packb([b""] * 1_000 + ["x" * 100_000])}
+    driver.submit("a", **large)
+    alone = steps_of_search()
+    driver.submit("b", **large)
+
+    assert 1_000 < steps_of_search() < 1.5 * alone
