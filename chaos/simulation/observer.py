@@ -9,6 +9,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from quorate.chaos.checkers.evidence import ENDED, Entry, Fault, Sight
+from quorate.chaos.checkers.nodes import STORE_SECONDS
 from quorate.chaos.simulation.hosts.clock import World
 
 if TYPE_CHECKING:
@@ -32,6 +33,9 @@ class Observer:
         if node.replica is None:
             return
         engine = node.replica.engine
+        # The checkers assume that a follower stores its term soon. That can take two writes.
+        if not engine.is_leader and 2 * node.host.disk.sync_seconds[1] >= STORE_SECONDS:
+            return
         role = "leader" if engine.is_leader else "follower"
         shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
         sight = Sight(self._world.now, node.name, role, *shown)
