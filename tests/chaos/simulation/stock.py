@@ -22,7 +22,9 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from quorate.chaos.simulation.hosts.clock import Dice, World, dice
+from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
+from quorate.chaos.simulation.hosts.host import SimulatedHost
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.cluster.raft.membership import unformed
@@ -217,6 +219,7 @@ class StockNode:
     def __init__(self, name: str, defence: StockCluster) -> None:
         self.name = name
         self.judge = defence.judge
+        self.host = SimulatedHost(defence.world, name, defence.dice, Disk(defence.dice))
         self.journal = KeptJournal()
         self.process: SimulatedLoop | None = None
         self.engine: StockEngine | None = None
@@ -284,6 +287,7 @@ class StockCluster:
         self.world = World()
         self.network = Network(self.world, dice(seed, "network"), Link(latency))
         self.judge = Judge(self.world, self.network)
+        self.judge._slow_leaders.moved = lambda *_nodes: ()  # pysyncobj does not time its disk.
         self.names = ["node1", "node2", "node3"]
         self.acknowledged: list[bytes] = []
         self._dumps = dumps

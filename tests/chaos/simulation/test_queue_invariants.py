@@ -165,7 +165,7 @@ def test_a_second_task_of_one_key_is_seen(log: Log, told: SubmittedTask) -> None
 
 def test_a_key_that_stood_for_another_body_is_seen(log: Log) -> None:
     log.entry(submit("a", Idempotency("key", b"body")))
-    found = log.promises._submitted(
+    found = log.promises._duplicates._submitted(
         submit("b", Idempotency("key", b"another")),
         Submitted((SubmittedTask("a", TaskStatus.PENDING, is_duplicate=True),)),
     )
@@ -181,7 +181,7 @@ def test_a_conflict_without_a_cause_is_seen(log: Log) -> None:
         index=2, term=1, cluster_time_ms=20, wall_time_ms=1_000_020,
     ).replies[0]  # fmt: skip
 
-    found = log.promises._submitted(submit("c", Idempotency("other", b"body")), refused)
+    found = log.promises._duplicates._submitted(submit("c", Idempotency("other", b"body")), refused)
 
     assert [rule for rule, _ in found] == ["one key, one task"]
 

@@ -158,7 +158,9 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
 def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> None:
     options = ("--key", "a", "--key-on-failure", "hold", "--tenant", "acme", "--limit", "db=2")
     (task,) = quorate.told("submit", "t", "--queue", queue, *options, "--unique", "60")
-    (again,) = quorate.told("submit", "t", "--queue", queue, "--unique", "unfinished")
+    (again,) = quorate.told(
+        "submit", "t", "--queue", queue, "--tenant", "acme", "--unique", "unfinished"
+    )
 
     assert (task["key"], task["key_on_failure"], task["tenant"]) == ("a", "hold", "acme")
     assert (task["limits"], task["unique"], again["id"]) == ({"db": 2}, 60, task["id"])
