@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator
+from pathlib import Path
 
 from quorate.cluster import codec
 from quorate.cluster.host import Host
@@ -42,6 +43,10 @@ def contradicts(machine: StateMachine, committed: Held) -> bool:
         or (term < committed.log_term and index >= committed.log_index)
         for term, index in known
     )
+
+
+def _absolute(path: str) -> Path:
+    return Path(path).absolute()
 
 
 class LostEntries:
@@ -85,7 +90,7 @@ class LostEntries:
             name = f"{_PREFIX}{known.log_index}-{known.log_term}{_SUFFIX}"
             await self._host.save(self._storage, name, self._frames)
             self._engine.memory.forget_committed()
-        path = self._storage.path(name)
+        path = _absolute(self._storage.path(name))
         logger.error(
             "ACKNOWLEDGED TASKS ARE LOST: the leader lacks entry %d, which this node knows to be "
             "committed. Other nodes were started from older copies of their data directories. "

@@ -36,6 +36,10 @@ def read_directory(data: Path) -> Backup:
                 raise StorageError(f"{data} is not a node's data directory: it contains no log")
             machine, place = _snapshot(files)
             entries = _entries_after(files, place)
+    except StorageDamaged as error:
+        # The rest of the message says how to repair a node.
+        what = str(error).partition(". ")[0]
+        raise StorageDamaged(f"{what}. Use the data directory of another node") from None
     except OSError as error:
         raise StorageError(f"cannot read {data}: {error.strerror}") from error
     apply(machine, entries)

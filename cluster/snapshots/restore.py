@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.versions import NEWEST_VERSION
 # A directory with only these entries counts as empty. These entries can exist on a new disk, or in
 # the directory of a node that never ran.
 _HARMLESS = frozenset({"lock", "lost+found"})
+_GZIP_MAGIC = b"\x1f\x8b"  # RFC 1952.
 
 
 class Backup(NamedTuple):
@@ -69,8 +70,12 @@ def read_backup(source: Path | BinaryIO) -> Backup:
 def _contents(source: Path | BinaryIO) -> Iterator[bytes]:
     reader = FrameReader()
     with source.open("rb") if isinstance(source, Path) else nullcontext(source) as opened:
-        while part := opened.read(READ_BYTES):
+        part = opened.read(READ_BYTES)
+        if part.startswith(_GZIP_MAGIC):
+            raise StorageError("the backup is compressed; unpack it with gunzip first")
+        while part:
             yield from reader.feed(part)
+            part = opened.read(READ_BYTES)
     reader.finish()
 
 

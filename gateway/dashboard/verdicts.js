@@ -76,7 +76,7 @@ function ofOlderCopies(listed, leader) {
 		const [missing] = cluster?.members?.find((member) => member.id === id)?.waits_for ?? [];
 		if (missing)
 			return (leader ? warn : bad)(
-				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone for good, run: quorate cluster continue-without ${missing}`,
+				`${id} has an older copy of its data, and does not vote until ${missing} is back. If ${missing} is gone for good, give up the tasks that only it has. To do so, run: quorate cluster continue-without ${missing}`,
 			);
 	}
 	const saving = listed.filter((node) => node.cluster?.lost_backups);

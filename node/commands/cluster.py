@@ -30,6 +30,8 @@ def cluster(context: click.Context, *, url: str, patience: float, wants_json: bo
     async def work(client: Client) -> int:
         view = await client.cluster()
         _show(view, wants_json=wants_json)
+        if view["quorum"] and not wants_json and "lost_backups" in view:
+            await _show_lost_tasks(client)
         return 0 if view["quorum"] else 1
 
     return with_client(url, patience, work)
@@ -133,13 +135,23 @@ def continue_without(*, node_id: str, url: str, patience: float, wants_json: boo
         await client.call("continue_without", {"id": node_id})
         said = f"no node waits for {node_id}"
         if waiting:
-            said = f"{', '.join(waiting)} stopped waiting for {node_id}"
+            nodes = ", ".join(waiting)
+            said = f"{nodes} stopped waiting for {node_id}. Tasks that only it has are lost"
         return await _changed(client, said, wants_json=wants_json)
 
     return with_client(url, patience, work)
 
 
 cluster.add_command(roll)
+
+
+async def _show_lost_tasks(client: Client) -> None:
+    for node in (await client.call("nodes"))["nodes"]:
+        if (node["cluster"] or {}).get("lost_backups"):
+            echo(
+                f"{node['id']} has saved tasks that the cluster has lost. Give the file "
+                "lost-….backup in its data directory to `quorate resubmit`, and then remove it"
+            )
 
 
 async def _changed(client: Client, said: str, *, wants_json: bool) -> int:
@@ -164,5 +176,6 @@ def _show(view: Object, *, wants_json: bool) -> None:
         for other in member.get("waits_for", ()):
             echo(
                 f"{member['id']} has an older copy of its data, and does not vote until {other} is "
-                f"back. If {other} is gone for good, run: quorate cluster continue-without {other}"
+                f"back. If {other} is gone for good, give up the tasks that only it has. To do so, "
+                f"run: quorate cluster continue-without {other}"
             )

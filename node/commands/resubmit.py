@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator
+from fnmatch import fnmatchcase
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -22,12 +25,14 @@ from quorate.gateway.schema import serializers
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import number_of_tasks, with_client
+from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo
 
 LOOKUPS_MAX = 200  # How many tasks are looked up in the cluster at a time.
-INDEX_MAX = (1 << 63) - 1
+_SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
+_HIDDEN = "of queues for which the token is not valid"
 # The fields of a task that are also fields of a submission. `unique` is not among them, because
 # only a digest of its key is stored.
 _COPIED = (
@@ -44,6 +49,7 @@ _COPIED = (
     default=0,
     help="Only tasks that were submitted in this log entry or a later one.",
 )
+@click.option("--queue", "queues", multiple=True, help="Only tasks of this queue; can be repeated.")
 @click.option(
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
 )
@@ -53,6 +59,7 @@ def resubmit(
     *,
     source: Path,
     from_index: int,
+    queues: tuple[str, ...],
     has_finished: bool,
     is_dry_run: bool,
     url: str,
@@ -62,32 +69,52 @@ def resubmit(
     """Submit the unfinished tasks of SOURCE that the cluster does not have, and print their ids.
 
     SOURCE is a backup, or the data directory of a stopped node. The tasks keep their ids, their
-    order and their options, so the command can safely be repeated.
+    order and their options, so the command can safely be repeated. Tasks that a schedule submitted
+    are left out, because only the schedule can give a task its occurrence.
     """
     machine = (read_directory(source) if source.is_dir() else read_backup(source)).machine
     tasks = (
         task
         for task in machine.state.space(DEFAULT_NAMESPACE).listing
-        if task.created.index >= from_index and (has_finished or not task.status.is_final)
+        if task.created.index >= from_index
+        and (has_finished or not task.status.is_final)
+        and (not queues or task.kind.queue in queues)
     )
 
+    submission = None if is_dry_run else partial(_submission, machine)
+
     async def work(client: Client) -> int:
-        found = missing = 0
-        for some in _portions(tasks):
-            are_known = await asyncio.gather(*(_is_known(client, task.id) for task in some))
-            lacked = [task for task, is_known in zip(some, are_known, strict=True) if not is_known]
-            for batch in batches((task.id, _submission(machine, task)) for task in lacked):
-                if not is_dry_run:
-                    await client.call("submit_batch", {"tasks": batch.tasks})
-                for task_id in batch.places:
-                    echo(as_json({"task_id": task_id}) if wants_json else task_id)
-            found, missing = found + len(some), missing + len(lacked)
+        counts: Counter[str] = Counter()
+        async for task_id in _resubmitted(client, tasks, submission, counts):
+            echo(as_json({"task_id": task_id}) if wants_json else task_id)
         done = "would be submitted" if is_dry_run else "submitted"
-        had = found - missing
-        echo(f"{number_of_tasks(missing)} {done}; the cluster already has {had:,}", err=True)
+        said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
+        echo(said, err=True)
+        for reason in (_SCHEDULED, _HIDDEN):
+            if counts[reason]:
+                echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
         return 0
 
     return with_client(url, patience, work)
+
+
+async def _resubmitted(
+    client: Client,
+    tasks: Iterator[Task],
+    submission: Callable[[Task], Object] | None,
+    counts: Counter[str],
+) -> AsyncIterator[str]:
+    """Yield the id of each task that the cluster lacks, and submit it if *submission* is given."""
+    patterns = (await client.call("access"))["queues"]
+    for some in _portions(tasks):
+        fates = await asyncio.gather(*(_fate(client, task, patterns) for task in some))
+        counts.update(fates)
+        lacked = [task for task, fate in zip(some, fates, strict=True) if fate == "new"]
+        if submission is not None:
+            for batch in batches((task.id, submission(task)) for task in lacked):
+                await client.call("submit_batch", {"tasks": batch.tasks})
+        for task in lacked:
+            yield task.id
 
 
 def _portions(tasks: Iterator[Task]) -> Iterator[list[Task]]:
@@ -95,14 +122,17 @@ def _portions(tasks: Iterator[Task]) -> Iterator[list[Task]]:
         yield some
 
 
-async def _is_known(client: Client, task_id: str) -> bool:
+async def _fate(client: Client, task: Task, patterns: list[str] | None) -> str:
+    """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
+    if patterns is not None and not any(fnmatchcase(task.kind.queue, each) for each in patterns):
+        return _HIDDEN
     try:
-        await client.task(task_id)
+        await client.task(task.id)
     except RequestRefused as error:
         if error.code != "task_unknown":
             raise
-        return False
-    return True
+        return "new" if task.kind.schedule is None else _SCHEDULED
+    return "had"
 
 
 def _submission(machine: StateMachine, task: Task) -> Object:

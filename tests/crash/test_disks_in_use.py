@@ -88,7 +88,7 @@ async def test_tasks_that_an_operator_gave_up_can_be_submitted_again(start_clust
     cluster, kept, newest = await restore_node2(start_cluster)
     url = ("--url", cluster.urls[2])
     ordered = await run(command_line, "cluster", "continue-without", "node1", *url)
-    assert ordered.stdout == "node2 stopped waiting for node1\n"
+    assert ordered.stdout.startswith("node2 stopped waiting for node1. ")
     assert await ids_in(cluster, "node3") == set(kept)
     await cluster.start_node("node1")
     advice = (await logged(cluster, "node1", r"run: quorate (resubmit .*)"))[1].split()
@@ -96,6 +96,7 @@ async def test_tasks_that_an_operator_gave_up_can_be_submitted_again(start_clust
     first = await run(command_line, *advice, *url)
     second = await run(command_line, *advice, *url)
 
+    assert "node1 has saved tasks" in (await run(command_line, "cluster", *url)).stdout
     assert first.stdout.split() == newest
     assert second.stderr == "0 tasks submitted; the cluster already has 50\n"
     assert await ids_in(cluster, "node1") == {*kept, *newest}
