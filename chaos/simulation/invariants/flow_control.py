@@ -193,9 +193,11 @@ class FlowPromises:
     def _check_savings(self, task: _Submitted) -> Iterator[Finding]:
         """Check that a starting task leaves room for an earlier one that needs several units.
 
-        Only a task that differs in nothing else is certainly ahead in line and able to run.
+        Only a task that differs in nothing else is certainly ahead in line and able to run. If it
+        has room already, it may be waiting for a third task, and one that needs as much may pass.
         """
         kind = task.kind
+        demand = sum(units for _, units in kind.limits)
         if not self._pending[task.id] or self._queues.get(kind.queue, NO_SETTINGS) != NO_SETTINGS:
             return
         taken = {share.limit: share.units for share in self._shares(task)}
@@ -208,7 +210,9 @@ class FlowPromises:
                 continue
             for limit, units, concurrency, _ in self._shares(other):
                 is_saved = limit in taken and concurrency is not None and 1 < units <= concurrency
-                if is_saved and self._used(limit) + taken[limit] + units > (concurrency or 0):
+                free = (concurrency or 0) - self._used(limit)
+                may_pass = units <= min(free, demand)
+                if is_saved and not may_pass and taken[limit] + units > free:
                     yield (
                         "freed units are saved for the first in line",
                         f"{task.id} took units of {limit} that {task_id} needs",
