@@ -53,7 +53,7 @@ class Plan:
     faults: tuple[Fault, ...]
     stewards: int = 0  # Queue administrators. Older plan files do not have this field.
     deadly: float = 0.0  # The share of tasks that kill every worker that runs them.
-    long: float = 0.0  # The share of tasks that run for over a minute. Half of them kill workers.
+    late_killers: int = 0  # Tasks that kill their workers after they have run alone for a minute.
     schedulers: int = 0  # Administrators of schedules.
     limiters: int = (
         0  # Administrators of limits. If there are any, tasks have keys, tenants and limits.

@@ -255,7 +255,7 @@ class Simulation:
                 if kind is Submitter:
                     client.burst, client.payload_bytes = plan.burst, plan.payload_bytes
                     client.deadly = plan.deadly
-                    client.long = plan.long
+                    client.late_killers = plan.late_killers
                     client.is_limited = plan.limiters > 0
                 yield client
 

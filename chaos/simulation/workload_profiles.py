@@ -254,22 +254,22 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
     "long-tasks": WorkloadProfile(
-        "some tasks run for over a minute, and some kill their workers, at once or at their end",
+        "a task kills its workers after more than a minute, and others may kill them at once",
         (generators.kill,),
-        (60.0, 90.0),
+        (150.0, 200.0),
         {
             "nodes": (1,),  # These runs are long, and one node takes far less time to simulate.
-            "seconds": (330.0,),  # A task needs four minutes to be convicted of late crashes.
+            "seconds": (420.0,),  # A task needs six minutes to be convicted of late crashes.
             "submitters": (1,),
-            "workers": (2,),
+            "workers": (1,),  # The tasks that wait during a trial all join it after its minute.
             "readers": (0,),
             "stewards": (0,),
             "pause_seconds": (2.0,),
             "burst": (1,),
             "payload_bytes": (16,),
             "lease_seconds": (8.0,),
-            "deadly": (0.0, 0.1),
-            "long": (0.05,),
+            "deadly": (0.0, 0.02),
+            "late_killers": (1,),
         },
     ),
     "estranged": WorkloadProfile(

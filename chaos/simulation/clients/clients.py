@@ -36,9 +36,8 @@ from quorate.cluster.state_machine.queries import Count, GetTask, Query
 REPEATS_MAX = 6
 QUEUES = ("default", "mail")
 DEADLY = "deadly"  # The type of tasks that kill their workers.
-LONG = "long"  # The type of tasks that run for more than a minute.
-# The type of tasks that kill their workers: at once if they start beside other tasks, and otherwise
-# after more than a minute.
+# The type of tasks that kill their workers: at once if they have company in their first seconds,
+# and otherwise after more than a minute.
 LONG_DEADLY = "long-deadly"
 TYPES = ("echo", "sum")
 TENANTS = (None, "acme", "umbrella")
@@ -151,7 +150,7 @@ class Submitter(Client):
     burst = 1
     payload_bytes = 16
     deadly = 0.0
-    long = 0.0
+    late_killers = 0  # How many tasks of the type `LONG_DEADLY` it submits first.
     is_limited = False  # Whether tasks use flow control: keys, tenants, limits and uniqueness.
     _tasks = 0
 
@@ -162,6 +161,10 @@ class Submitter(Client):
         self._submitted: list[NewTask] = []
 
     async def run(self) -> None:
+        for number in range(self.late_killers):
+            await self.rest(self.pause_seconds)
+            killer = NewTask.of(f"{self.name}-late{number}", LONG_DEADLY, b"", "text/plain")
+            await self._send((killer,))
         while True:
             await self.rest(self.pause_seconds)
             count = self.dice.randint(1, self.burst)
@@ -172,6 +175,9 @@ class Submitter(Client):
         if self._submitted and self.dice.random() < REPEATED:
             tasks = (self.dice.choice(self._submitted),)
         self._submitted = [*self._submitted, *tasks][-REPEATS_FROM_MAX:]
+        await self._send(tasks)
+
+    async def _send(self, tasks: tuple[NewTask, ...]) -> None:
         await self.write_until_known(
             lambda tag: Submit(
                 tuple(
@@ -209,8 +215,6 @@ class Submitter(Client):
         roll = self.dice
         if self.deadly and roll.random() < self.deadly:
             return DEADLY
-        if self.long and roll.random() < self.long:
-            return roll.choice((LONG, LONG_DEADLY))
         return roll.choice(TYPES)
 
     def _flow_control(self) -> dict[str, Any]:

@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from functools import partial
 
-from quorate.chaos.simulation.clients.clients import (
-    DEADLY,
-    LONG,
-    LONG_DEADLY,
-    QUEUES,
-    TYPES,
-    Client,
-)
+from quorate.chaos.simulation.clients.clients import DEADLY, LONG_DEADLY, QUEUES, TYPES, Client
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.hosts.clock import dice
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -40,6 +34,7 @@ AHEAD = 2
 # The probability that a worker simulates a deployment of new code before it asks for tasks.
 DEPLOYED = 0.1
 LONG_SECONDS = 70.0  # How long a long task runs: longer than a worker is reserved for one task.
+EARLY_SECONDS = 20.0  # For this long after its start, a long task crashes if it has company.
 OVERRUN_SECONDS = 6.0  # How long a handler runs that ignores its timeout.
 IN_PROCESSES = 0.15  # The share of sessions that claim to run their handlers in child processes.
 
@@ -83,7 +78,7 @@ class Worker(Client):
             offered = await self.write_until_known(partial(self._offer, worker_id, epoch))
             if _is_over(offered):
                 return
-            await self.rest(self.pause_seconds)
+            await self._pause()
             leases = await self._leases(worker_id, offered)
             if not await self._work(leases):
                 return  # A task has killed the worker, which abandons all its tasks and restarts.
@@ -96,6 +91,13 @@ class Worker(Client):
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
 
+    async def _pause(self) -> None:
+        """Rest between two rounds. During a long task, no rest is so long that its lease ends."""
+        if any(lease.type == LONG_DEADLY for lease in self._going):
+            await asyncio.sleep(self.pause_seconds)
+        else:
+            await self.rest(self.pause_seconds)
+
     async def _work(self, leases: tuple[Lease, ...]) -> bool:
         """Run new tasks, and end the runs whose time is over. False if a task kills the worker."""
         going = {lease.token for lease in self._going}
@@ -104,9 +106,9 @@ class Worker(Client):
                 return False
             if lease.token in going:
                 continue
-            if lease.type == LONG_DEADLY and len(leases) > 1:
+            if self._is_crowded(leases):
                 return False
-            if lease.type in (LONG, LONG_DEADLY):
+            if lease.type == LONG_DEADLY:
                 self._going[lease] = self.world.now + LONG_SECONDS
             else:
                 await self._finish(lease)
@@ -116,6 +118,15 @@ class Worker(Client):
             del self._going[lease]
             await self._complete(lease)
         return True
+
+    def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
+        """Whether a long task has company in its first seconds."""
+        ages = {run.token: self.world.now + LONG_SECONDS - end for run, end in self._going.items()}
+        held = {lease.token: lease.type for lease in (*self._going, *leases)}
+        return len(held) > 1 and any(
+            type_ == LONG_DEADLY and ages.get(token, 0) < EARLY_SECONDS
+            for token, type_ in held.items()
+        )
 
     async def _set_options(self) -> None:
         """Set the options of the task types, as a worker does after a deployment."""
