@@ -38,10 +38,11 @@ def set_offset(state: State, command: SetCalendar) -> Noted:
     """Set the calendar offset: the time on the nodes' system clocks minus wall time."""
     if command.offset_ms == state.calendar_offset_ms:
         return Noted(is_news=False)
-    if state.machine_version >= SET_BACKS_FROM:
+    has_set_backs = state.machine_version >= SET_BACKS_FROM
+    if has_set_backs:
         _update_set_backs(state, command)
     state.calendar_offset_ms = command.offset_ms
-    state.schedules.calendar_set_back(date_ms(state, state.now.wall_ms))
+    state.schedules.calendar_set_back(date_ms(state, state.now.wall_ms), is_sorted=has_set_backs)
     return Noted(is_news=True)
 
 

@@ -50,6 +50,7 @@ Version 4:
 - The state remembers from where the clocks were set back. When they are corrected, schedules do not
   catch up on occurrences that they have handled. A past `run_at` stays a date while the calendar is
   ahead of wall time (`calendar.py`).
+- After the clocks were set back, schedules restart in the order of their names.
 """
 
 from __future__ import annotations

@@ -237,13 +237,16 @@ class Schedules:
         schedule.is_last_known = schedule.is_behind = False
         self.refresh(schedule)
 
-    def calendar_set_back(self, now_ms: int) -> None:
+    def calendar_set_back(self, now_ms: int, *, is_sorted: bool) -> None:
         """Restart the schedules that would otherwise stall because the clocks were set back.
 
         A restarted schedule may repeat an occurrence. The repeated occurrence has the same task id,
         so it adds a task only if the original task has already been removed.
+
+        The order decides the schedules' new numbers. Without *is_sorted*, it is that of state
+        machine version 3, which differs on a node that has loaded a snapshot.
         """
-        for schedule in self.by_key.values():
+        for schedule in list(self) if is_sorted else list(self.by_key.values()):
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 
@@ -255,7 +258,7 @@ class Schedules:
         """
         if set_back_ms <= SET_BACK_MS:
             return
-        for schedule in self.by_key.values():
+        for schedule in self:
             if reached_ms - set_back_ms - SET_BACK_MS <= schedule.after_ms < reached_ms:
                 self.begin_anew(schedule, reached_ms)
 

@@ -5,6 +5,7 @@ import pytest
 from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
+from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 
 DAY_MS = 24 * 60 * MINUTE_MS
@@ -42,3 +43,21 @@ def test_a_schedule_that_was_not_restarted_keeps_its_overdue_time(planner):
     planner.pass_time(0)
 
     assert planner.minutes() == [24 * 60 + 30]
+
+
+@pytest.mark.parametrize("changes", [(-DAY_MS,), (-DAY_MS, 0)], ids=["set back", "corrected"])
+def test_schedules_are_restarted_in_the_same_order_after_a_snapshot(planner, changes):
+    planner.put("z")
+    planner.put("a")
+    *earlier, last = changes
+    for offset_ms in earlier:
+        planner.do(SetCalendar(offset_ms))
+    loaded = copy_of(planner.machine)
+
+    for machine in (planner.machine, loaded):
+        now = machine.state.now
+        times = {"cluster_time_ms": now.cluster_ms, "wall_time_ms": now.wall_ms}
+        machine.apply_entry([SetCalendar(last)], index=now.index + 1, term=now.term, **times)
+
+    numbers = [[each.number for each in m.state.schedules] for m in (planner.machine, loaded)]
+    assert numbers[0] == numbers[1]
