@@ -10,7 +10,7 @@ import asyncio
 import errno
 import os
 import stat
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
@@ -45,7 +45,7 @@ class SnapshotCopy:
             offset += len(part)
             yield part
 
-    async def contents(self) -> AsyncGenerator[bytes]:
+    async def contents(self) -> AsyncIterator[bytes]:
         """Yield the content of each frame.
 
         Raises:

@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from quorate.cluster.crash_points import reach
@@ -96,14 +96,13 @@ class SnapshotSender:
         if not self._tell(transfer, "begin", term, copy.log_index):
             return
         engine.snapshot_begun(transfer.peer, copy.log_index)
-        async with aclosing(copy.contents()) as contents:
-            async for content in contents:
-                may_send = await transfer.wait_for_credit() and engine.is_leader
-                if not may_send or engine.term != term:
-                    return
-                self._tell(transfer, "frame", transfer.sent, content)
-                reach("snapshot.frame_sent")
-                transfer.note_sent(len(content))
+        async for content in copy.contents():
+            may_send = await transfer.wait_for_credit() and engine.is_leader
+            if not may_send or engine.term != term:
+                return
+            self._tell(transfer, "frame", transfer.sent, content)
+            reach("snapshot.frame_sent")
+            transfer.note_sent(len(content))
         # Wait until the follower has stored everything, which may take long on a slow disk.
         # Otherwise the next heartbeat would start a second transfer and cancel this one.
         self._tell(transfer, "end", transfer.sent)
