@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -34,6 +35,7 @@ PAGES = (
 )
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (360, 1280, 2560)
+LOOKS_IN_THE_GATE = (("light", 360), ("dark", 1280))
 HOSTILE = "<img src=x onerror=\"document.title='hit'\">'\"</script><b>{{7*7}}</b>\u202e"
 
 expect.set_options(timeout=PATIENCE_MS)
@@ -137,8 +139,13 @@ def test_a_task_shows_its_error_and_data_as_they_are(
     assert opened.errors == []
 
 
-@pytest.mark.parametrize("width", WIDTHS)
-@pytest.mark.parametrize("scheme", SCHEMES)
+@pytest.mark.parametrize(
+    ("scheme", "width"),
+    [
+        pytest.param(*look, marks=() if look in LOOKS_IN_THE_GATE else pytest.mark.integration)
+        for look in itertools.product(SCHEMES, WIDTHS)
+    ],
+)
 def test_pages_fit_and_can_be_read(
     visit: OpenTab, hostile: tuple[str, str], width: int, scheme: Literal["light", "dark"]
 ) -> None:

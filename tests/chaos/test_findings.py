@@ -113,6 +113,7 @@ async def _lose_everything_and_a_node(lab: Lab) -> None:
     await lab.target.kill(lab.target.nodes[0])
 
 
+@pytest.mark.search
 async def test_a_cluster_that_never_settles_is_still_asked_what_it_lost(
     free_port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

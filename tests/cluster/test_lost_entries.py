@@ -21,11 +21,19 @@ async def submit(replica, count):
     return [command.tasks[0].id for command in commands]
 
 
+async def until_upgraded(nodes):
+    """A new cluster switches to the newest rules once its leader has heard from all members."""
+
+    async def is_upgraded():
+        return not any(each.status().is_upgrade_pending for each in nodes.replicas.values())
+
+    await wait_until(is_upgraded, what="the newest rules", timeout_seconds=30)
+
+
 async def lose_tasks(cluster, *, before_stopping=None, **options):
     """Let node2 and node3 continue without tasks that only node1 has, and return those."""
     nodes = await cluster(3, election_seconds=0.15, **options)
-    await nodes.replicas["node1"].change_leader("node1")
-    await nodes.replicas["node1"].upgrade()
+    await until_upgraded(nodes)
     await submit(nodes.replicas["node1"], 5)
     await nodes.stop("node3")
     # Nobody but node1 will know that node2 ever had more than this.
@@ -80,7 +88,7 @@ async def test_a_node_whose_snapshot_has_the_lost_tasks_stops_and_keeps_its_file
 
 async def test_a_node_that_was_only_behind_saves_nothing(cluster):
     nodes = await cluster(3, tail_entries=0)
-    await nodes.leader().upgrade()
+    await until_upgraded(nodes)
     await nodes.stop("node1")
     await submit(nodes.replicas["node2"], 5)
     await nodes.leader().change_leader()
@@ -96,7 +104,7 @@ async def test_a_node_that_was_only_behind_saves_nothing(cluster):
 
 async def test_every_node_shows_whom_an_older_copy_waits_for_and_passes_on_the_order(cluster):
     nodes = await cluster(3, election_seconds=0.15)
-    await nodes.replicas["node1"].change_leader("node1")
+    await until_upgraded(nodes)
     shutil.copytree(nodes.data / "node2", nodes.data / "copy")
     await nodes.stop("node2")
     await (await nodes.start("node2")).read(Count())

@@ -50,8 +50,9 @@ async def shared_ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterat
 
 
 @pytest.fixture
-def ledger(shared_ledger: Ledger, seed: int) -> Ledger:
-    shared_ledger.random.seed(seed)
+def ledger(shared_ledger: Ledger, seed: int, request: pytest.FixtureRequest) -> Ledger:
+    # With the same seed, tests would submit the same task ids to the shared cluster.
+    shared_ledger.random.seed(f"{seed} {request.node.name}")
     return shared_ledger
 
 

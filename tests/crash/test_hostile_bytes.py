@@ -54,9 +54,11 @@ async def shared_ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterat
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def ledger(shared_ledger: Ledger, seed: int) -> AsyncIterator[Ledger]:
+async def ledger(
+    shared_ledger: Ledger, seed: int, request: pytest.FixtureRequest
+) -> AsyncIterator[Ledger]:
     """The cluster, which must still serve after the test."""
-    shared_ledger.random.seed(seed)
+    shared_ledger.random.seed(f"{seed} {request.node.name}")  # So that task ids differ.
     shared_ledger.nodes[VICTIM].lines.clear()
     yield shared_ledger
     await serves(shared_ledger)

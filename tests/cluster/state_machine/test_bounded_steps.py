@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.queries import (
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from tests.cluster.state_machine.forms import sources_only
 from tests.steps import counting_steps
 
 DELETE = OperationKind.DELETE
@@ -65,6 +66,7 @@ def test_an_entry_of_a_bulk_action_unpacks_few_large_payloads(driver, version, i
     assert operation.done == (30 if is_finished else 4)
 
 
+@sources_only
 def test_a_filter_with_many_pairs_passes_once_over_the_metadata():
     class Name(str):
         __slots__ = ()

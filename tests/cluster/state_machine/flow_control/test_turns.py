@@ -124,6 +124,19 @@ def test_a_suspect_needs_no_other_tasks_of_its_tenant(driver):
     assert "suspect" in driver.work_off("v")[:3]
 
 
+def test_a_suspect_that_is_its_tenants_only_task_runs(driver):
+    driver.submit("suspect", tenant="a")
+    for worker_id in ("w", "v"):
+        driver.worker(worker_id)
+        driver.after(20_000)
+        driver.after(20_000)
+    driver.submit(*numbered("b", 3), tenant="b")
+    driver.worker("u")
+    driver.after(0)
+
+    assert "suspect" in driver.work_off("u")
+
+
 def test_tasks_without_a_tenant_take_turns_with_a_tenant_that_arrives_in_the_same_entry(driver):
     driver.worker(slots=4)
     driver.submit(*numbered("none", 4), delay_ms=100)

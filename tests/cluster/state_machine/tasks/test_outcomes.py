@@ -226,6 +226,15 @@ def test_a_lost_worker_cannot_release_or_report(running):
     assert running.do(Report("a", 1, b"1")).refusal is Refusal.LEASE_LOST
 
 
+def test_a_batch_of_valid_results_refuses_none(driver):
+    driver.worker(slots=2)
+    driver.submit(*"ab")
+
+    reply = driver.do(CompleteBatch((("a", 1, b"1"), ("b", 2, b"2")), "json"))
+
+    assert (reply.refused, driver.held()) == ((), [])
+
+
 def test_a_batch_accepts_valid_and_repeated_results_and_names_the_others(driver):
     driver.worker(slots=3)
     driver.submit(*"abc")
