@@ -92,7 +92,8 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
         reply = is_ok and {"status": str(value.status), "duplicate": value.is_duplicate}
         yield row(_VERBS[type(asked)], args, reply)
     elif isinstance(asked, GetTask):
-        seen = {"status": None} if value is None else {"status": str(value.status), "result": _DONE}
+        status = None if value is None else str(value.status)
+        seen = {"status": status, "result": _DONE if status == "completed" else None}
         yield row("task", {"id": asked.task_id, "stale": attempt.kind is Kind.STALE}, seen)
 
 
