@@ -38,8 +38,8 @@ async def test_a_page_shows_each_entry_with_its_commands(cluster: MakeCluster) -
 
     assert (entry.index, entry.term) == (index, node.status().term)
     assert entry.cluster_time_ms is not None
-    assert [command["op"] for command in entry.commands] == ["submit"]
-    assert entry.commands[0]["tasks"][0]["payload"] == "1 bytes"
+    (command,) = (each for each in entry.commands if each["op"] == "submit")
+    assert command["tasks"][0]["payload"] == "1 bytes"
 
 
 async def test_a_page_goes_on_where_the_one_before_it_ended(cluster: MakeCluster) -> None:

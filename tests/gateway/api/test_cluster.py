@@ -34,8 +34,6 @@ async def submitted(http: aiohttp.ClientSession, queue: str, **members: object) 
 async def test_the_log_is_shown_without_payloads_and_secrets(
     http: aiohttp.ClientSession, queue: str
 ) -> None:
-    # The entry of the first task also contains the first command of the term.
-    await submitted(http, queue)
     index = await submitted(http, queue, meta={"token": "a secret too"})
 
     status, page = await call(http, "GET", f"/cluster/log?from={index}")
@@ -47,8 +45,8 @@ async def test_the_log_is_shown_without_payloads_and_secrets(
     assert entry["index"] == page["last"] == index
     assert page["first"] <= index
     assert entry["wall_time"].startswith("20")
-    (command,) = entry["commands"]
-    assert command["op"] == "submit"
+    # The leader may add commands of its own to any entry.
+    (command,) = (each for each in entry["commands"] if each["op"] == "submit")
     assert (command["tasks"][0]["queue"], command["tasks"][0]["meta"]) == (queue, ["token"])
     assert "secret" not in str(page)
 

@@ -43,8 +43,9 @@ async def test_the_submissions_of_one_message_become_one_command(connect, http, 
     async with http.get("/cluster/log", params={"from": index, "limit": 1}) as response:
         (entry,) = (await response.json())["entries"]
 
-    (command,) = entry["commands"]
-    assert (command["op"], len(command["tasks"])) == ("submit", 3)
+    # The leader may add commands of its own to any entry.
+    (command,) = (each for each in entry["commands"] if each["op"] == "submit")
+    assert len(command["tasks"]) == 3
 
 
 async def test_a_grouped_call_gets_the_same_reply_as_a_separate_call(connect, queue):
