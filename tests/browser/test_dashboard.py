@@ -190,10 +190,12 @@ def test_the_keyboard_is_enough(visit: OpenTab) -> None:
 
         press("g")
         press("q")
-        expect(tab.get_by_role("heading", name="Queues")).to_be_visible()
+        # The overview has a lesser heading with the same name.
+        expect(tab.get_by_role("heading", name="Queues", level=1, exact=True)).to_be_visible()
+        expect(tab.get_by_role("row", name="images")).to_be_visible()
         press("j")
         press("Enter")
-        expect(tab.get_by_role("heading", name="images")).to_be_visible()
+        expect(tab.get_by_role("heading", name="images", level=1)).to_be_visible()
         tab.get_by_role("button", name="Pause images").focus()
         press("Enter")
         expect(tab.get_by_role("dialog")).to_contain_text("1 waiting task will not start")
