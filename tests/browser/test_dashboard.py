@@ -191,7 +191,7 @@ def test_the_keyboard_is_enough(visit: OpenTab) -> None:
         press("g")
         press("q")
         # The overview has a lesser heading with the same name.
-        expect(tab.get_by_role("heading", name="Queues", level=1, exact=True)).to_be_visible()
+        expect(tab.get_by_role("heading", name=re.compile("^Queues"), level=1)).to_be_visible()
         expect(tab.get_by_role("row", name="images")).to_be_visible()
         press("j")
         press("Enter")

@@ -61,7 +61,7 @@ async def restore_node2(start_cluster):
     (data / "copy").rename(data / "node2")
     await cluster.start_node("node2")
     await cluster.start_node("node3")
-    await logged(cluster, "node2", "does not vote until node1 is back|leads term|has recovered")
+    await logged(cluster, "node2", "does not vote until node1 is back")
     return cluster, kept, newest
 
 
