@@ -30,6 +30,11 @@ async def until_upgraded(nodes):
     await wait_until(is_upgraded, what="the newest rules", timeout_seconds=30)
 
 
+def copy_node2(nodes):
+    drafts = shutil.ignore_patterns("*.tmp")  # The running node may rename them meanwhile.
+    shutil.copytree(nodes.data / "node2", nodes.data / "copy", ignore=drafts)
+
+
 async def lose_tasks(cluster, *, before_stopping=None, **options):
     """Let node2 and node3 continue without tasks that only node1 has, and return those."""
     nodes = await cluster(3, election_seconds=0.15, **options)
@@ -37,7 +42,7 @@ async def lose_tasks(cluster, *, before_stopping=None, **options):
     await submit(nodes.replicas["node1"], 5)
     await nodes.stop("node3")
     # Nobody but node1 will know that node2 ever had more than this.
-    shutil.copytree(nodes.data / "node2", nodes.data / "copy")
+    copy_node2(nodes)
     lost = await submit(nodes.replicas["node1"], 10)
     if before_stopping:
         await before_stopping(nodes.replicas["node1"])
@@ -105,9 +110,15 @@ async def test_a_node_that_was_only_behind_saves_nothing(cluster):
 async def test_every_node_shows_whom_an_older_copy_waits_for_and_passes_on_the_order(cluster):
     nodes = await cluster(3, election_seconds=0.15)
     await until_upgraded(nodes)
-    shutil.copytree(nodes.data / "node2", nodes.data / "copy")
+    copy_node2(nodes)
     await nodes.stop("node2")
-    await (await nodes.start("node2")).read(Count())
+    await nodes.start("node2")
+
+    async def is_restart_known():
+        records = nodes.replicas["node3"]._engine.memory.records()
+        return any(each.node_id == "node2" and each.start == 2 for each in records)
+
+    await wait_until(is_restart_known, what="node3 to hear from node2", timeout_seconds=30)
     await nodes.close()
     shutil.rmtree(nodes.data / "node2")
     (nodes.data / "copy").rename(nodes.data / "node2")
