@@ -146,6 +146,7 @@ class Cluster:
     def retire(self, node: SimulatedNode) -> None:
         """Remove the host permanently."""
         node.kill("removed permanently")
+        node.is_retired = True
         self.nodes.remove(node)
         self.retired.add(node.name)
 

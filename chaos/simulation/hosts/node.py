@@ -124,6 +124,7 @@ class SimulatedNode:
         self.replica: WatchedReplica | None = None
         self.process: SimulatedLoop | None = None
         self.is_powered = True
+        self.is_retired = False  # If true, restarts that were planned earlier do nothing.
         # The reason why the node cannot start, if its disk needs a manual repair.
         self.refuses_to_start: str | None = None
         # True if the process has exited and the supervisor should restart it.
@@ -160,7 +161,7 @@ class SimulatedNode:
 
     def start(self) -> None:
         """Start a new process, unless the node is already running or its disk is damaged."""
-        if self.is_up or self.refuses_to_start:
+        if self.is_up or self.refuses_to_start or self.is_retired:
             return
         if not self.is_powered:
             self.is_powered = True
