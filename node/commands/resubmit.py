@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
-from fnmatch import fnmatchcase
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -18,6 +17,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
@@ -105,7 +105,8 @@ async def _resubmitted(
     counts: Counter[str],
 ) -> AsyncIterator[str]:
     """Yield the id of each task that the cluster lacks, and submit it if *submission* is given."""
-    patterns = (await client.call("access"))["queues"]
+    queues = (await client.call("access"))["queues"]
+    patterns = None if queues is None else tuple(queues)
     for some in _portions(tasks):
         fates = await asyncio.gather(*(_fate(client, task, patterns) for task in some))
         counts.update(fates)
@@ -122,9 +123,9 @@ def _portions(tasks: Iterator[Task]) -> Iterator[list[Task]]:
         yield some
 
 
-async def _fate(client: Client, task: Task, patterns: list[str] | None) -> str:
+async def _fate(client: Client, task: Task, patterns: Patterns) -> str:
     """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-    if patterns is not None and not any(fnmatchcase(task.kind.queue, each) for each in patterns):
+    if not matches(patterns, task.kind.queue):
         return _HIDDEN
     try:
         await client.task(task.id)
