@@ -24,33 +24,20 @@ ROOT = Path(__file__).resolve().parent
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
-    *("event_history", "events", "machine", "model", "new_task", "sharded_dict", "sorted_records"),
-    *("state", "versions"),
-    *(
-        "flow_control.gates",
-        "flow_control.keys",
-        "flow_control.limit_registry",
-        "flow_control.savings",
-        "flow_control.shares",
-    ),
-    *("flow_control.overruns", "flow_control.unique_tasks", "flow_control.usage"),
-    *("memory.quota", "memory.sizes"),
-    *("scheduling.former_isolation", "scheduling.isolation"),
-    *("scheduling.paused_queues", "scheduling.queues"),
-    *("scheduling.ready_tasks", "scheduling.scheduler", "scheduling.sub_queues"),
-    *("scheduling.worker_groups", "scheduling.workers"),
-    *("tasks.backoff", "tasks.bulk_operations", "tasks.cancel_and_retry", "tasks.dead_letters"),
-    *("tasks.duplicates", "tasks.durations"),
-    *("tasks.idempotency", "tasks.leases", "tasks.operations", "tasks.outcomes"),
-    *("tasks.submissions", "tasks.suspects"),
-    *(
-        "tasks.task_filter",
-        "tasks.task_index",
-        "tasks.timers",
-        "tasks.transitions",
-        "tasks.type_options",
-    ),
-)
+    "event_history", "events", "machine", "model", "new_task", "sharded_dict", "sorted_records",
+    "state", "versions",
+    "flow_control.savings", "flow_control.usage",
+    "memory.quota",
+    "operations.bulk_operations", "operations.records",
+    "records.dead_letters", "records.durations", "records.gates", "records.idempotency",
+    "records.keys", "records.limit_registry", "records.queues", "records.ready_tasks",
+    "records.shares", "records.sizes", "records.sub_queues", "records.task_filter",
+    "records.task_index", "records.type_options", "records.unique_tasks", "records.worker_groups",
+    "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
+    "scheduling.scheduler", "scheduling.workers",
+    "tasks.backoff", "tasks.cancel_and_retry", "tasks.duplicates", "tasks.leases", "tasks.outcomes",
+    "tasks.overruns", "tasks.submissions", "tasks.suspects", "tasks.timers", "tasks.transitions",
+)  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.
 CLUSTER = (

@@ -31,7 +31,6 @@ from quorate.cluster.state_machine import commands, queue_commands
 from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Submit, SubmitEach
 from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
-from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import (
     Extras,
@@ -41,13 +40,14 @@ from quorate.cluster.state_machine.new_task import (
     values_of_extras,
     values_of_kind,
 )
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.snapshot import reader, writer
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
 
 ENTRY_VERSION = 1
 KINDS_REMEMBERED_MAX = 16_384  # The size of the two `Kind` caches (packing and unpacking).

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.cluster.raft.log import SEGMENT_BYTES
-from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
+from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import TlsFiles
 

@@ -24,10 +24,10 @@ from quorate.cluster.state_machine.commands import (
     Submit,
 )
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, Policy
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.node.runtime import Tidier
 

@@ -14,7 +14,7 @@ from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import SetKeyRetention
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
+from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
 
 _WAITING = frozenset({"pending", "scheduled", "blocked"})
 _HELD = "processing"

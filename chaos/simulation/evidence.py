@@ -26,9 +26,9 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import GetTask
 from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RetryDead
-from quorate.cluster.state_machine.tasks.operations import OperationKind
 
 _TYPES = {Outcome.OK: Type.OK, Outcome.FAIL: Type.FAIL}
 _VERBS: dict[type[Command[Any]], str] = {

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.commands import Command, Resume, SetKeyRetent
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Count
-from quorate.cluster.state_machine.tasks.idempotency import KEY_RETENTION_FROM
+from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 
 logger = logging.getLogger(__name__)
 

@@ -28,7 +28,7 @@ class Refusal(StrEnum):
     """Why a command was refused.
 
     A refused command changes no state, except that the outcome of a run that has timed out shows
-    that the run is over (`flow_control/overruns.py`).
+    that the run is over (`tasks/overruns.py`).
     """
 
     TASK_UNKNOWN = "task_unknown"

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.task_index import PAGE_BITS, Page
 
 
 def check(state: State) -> Iterator[str]:

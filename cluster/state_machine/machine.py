@@ -40,22 +40,17 @@ from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control import queries as flow_queries
 from quorate.cluster.state_machine.memory.freeing import let_go
-from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.model import Moment
+from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.schedules import queries as schedule_queries
 from quorate.cluster.state_machine.scheduling import paused_queues, scheduler, workers
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    bulk_operations,
-    cancel_and_retry,
-    outcomes,
-    submissions,
-    timers,
-)
+from quorate.cluster.state_machine.tasks import cancel_and_retry, outcomes, submissions, timers
 
 A = TypeVar("A")
 

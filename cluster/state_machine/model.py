@@ -18,11 +18,11 @@ from mypy_extensions import mypyc_attr
 from quorate.cluster.state_machine.new_task import Extras, Kind
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.flow_control.gates import Gate
-    from quorate.cluster.state_machine.scheduling.queues import Queue
-    from quorate.cluster.state_machine.scheduling.sub_queues import Head, PartitionKey
+    from quorate.cluster.state_machine.records.durations import TypeDurations
+    from quorate.cluster.state_machine.records.gates import Gate
+    from quorate.cluster.state_machine.records.queues import Queue
+    from quorate.cluster.state_machine.records.sub_queues import Head, PartitionKey
     from quorate.cluster.state_machine.state import Space
-    from quorate.cluster.state_machine.tasks.durations import TypeDurations
 
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
 # of a worker's tasks.

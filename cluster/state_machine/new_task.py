@@ -8,9 +8,8 @@ older releases can read the records.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Any, NamedTuple, cast
-
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
 
 DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
@@ -123,6 +122,14 @@ class TypeOptions(NamedTuple):
     requires: tuple[str, ...] | None = None
     meta: tuple[tuple[str, str], ...] | None = None
     limits: tuple[tuple[str, int], ...] | None = None
+
+
+class UniqueAmong(StrEnum):
+    """Which earlier tasks a unique task is compared with."""
+
+    WAITING = "waiting"  # Unfinished tasks that are not running at present.
+    UNFINISHED = "unfinished"
+    RECENT = "recent"  # Tasks submitted in the last `Unique.period_ms`, with any status.
 
 
 class Unique(NamedTuple):

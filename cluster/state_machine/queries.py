@@ -15,12 +15,12 @@ from typing import Generic, NamedTuple, TypeVar
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS, QueueSettings
 from quorate.cluster.state_machine.model import Lease, RaisedException, TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Policy, Unique
-from quorate.cluster.state_machine.tasks.durations import DurationsRow
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.durations import DurationsRow
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 
 A_co = TypeVar("A_co", covariant=True)
 # Whether the reader may see the queue with this name. A list leaves out all other queues.

@@ -14,8 +14,8 @@ from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 
 class PauseChanged(NamedTuple):

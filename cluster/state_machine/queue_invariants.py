@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
 from quorate.cluster.state_machine.model import Task, TaskStatus, by_turn
+from quorate.cluster.state_machine.operations import records as operations
+from quorate.cluster.state_machine.records import idempotency
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.scheduling import paused_queues
-from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import Space, State
-from quorate.cluster.state_machine.tasks import idempotency, operations
 
 
 def check(state: State) -> Iterator[str]:

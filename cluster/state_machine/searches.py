@@ -11,6 +11,7 @@ from operator import add
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import Run, Task
+from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.queries import (
     EXAMINED_MAX,
     FAILURE_STEP_MS,
@@ -24,16 +25,15 @@ from quorate.cluster.state_machine.queries import (
     TaskPage,
     TaskView,
 )
-from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import filtered_actions
-from quorate.cluster.state_machine.tasks.error_patterns import (
+from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_CHARACTERS_MAX,
     PATTERN_WORK,
     first_line,
     pattern_of,
     surcharge_of_pattern,
 )
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.views import task_view
 

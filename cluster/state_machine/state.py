@@ -14,24 +14,24 @@ from typing import Final
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event
-from quorate.cluster.state_machine.flow_control.limit_registry import FlowControl
-from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
-from quorate.cluster.state_machine.memory import sizes
-from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES, Tally
 from quorate.cluster.state_machine.model import Moment, SharedKind, Task, Worker, by_turn
 from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.dead_letters import DeadLetters
+from quorate.cluster.state_machine.records.durations import DurationsByType
+from quorate.cluster.state_machine.records.idempotency import Keys
+from quorate.cluster.state_machine.records.limit_registry import FlowControl
+from quorate.cluster.state_machine.records.queues import Queues
+from quorate.cluster.state_machine.records.ready_tasks import Ready
+from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES, Tally
+from quorate.cluster.state_machine.records.task_index import Listing
+from quorate.cluster.state_machine.records.type_options import OptionsByType
+from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.cluster.state_machine.scheduling.queues import Queues
-from quorate.cluster.state_machine.scheduling.ready_tasks import Ready
-from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.sharded_dict import Table
 from quorate.cluster.state_machine.sorted_records import Ordered
-from quorate.cluster.state_machine.tasks.dead_letters import DeadLetters
-from quorate.cluster.state_machine.tasks.durations import DurationsByType
-from quorate.cluster.state_machine.tasks.idempotency import Keys
-from quorate.cluster.state_machine.tasks.operations import Operations
-from quorate.cluster.state_machine.tasks.task_index import Listing
-from quorate.cluster.state_machine.tasks.type_options import OptionsByType
 
 
 class Kinds:
@@ -176,7 +176,7 @@ class State:
         self.lease_ms = lease_ms
         self.heartbeat_ms = heartbeat_ms
         self.memory_bytes_max = UNBOUNDED_BYTES
-        # The memory that all stored data takes, as estimated by `memory/sizes.py`.
+        # The memory that all stored data takes, as estimated by `records/sizes.py`.
         # `memory/quota.py` limits it.
         self.bytes_used = 0
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.

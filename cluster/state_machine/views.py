@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.model import (
     Worker,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import (
     Count,
@@ -49,12 +50,11 @@ from quorate.cluster.state_machine.queries import (
     WorkerProgress,
     WorkerView,
 )
-from quorate.cluster.state_machine.scheduling.queues import Queue
+from quorate.cluster.state_machine.records.durations import DurationsRow
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases
-from quorate.cluster.state_machine.tasks.durations import DurationsRow
-from quorate.cluster.state_machine.tasks.operations import Operation
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.waiting import waiting
 
 _NO_RUN = Run()  # The default values for a task that has no `Run` record.

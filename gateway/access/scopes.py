@@ -25,9 +25,9 @@ from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control import queries as flow_queries
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
 from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules import queries as schedule_queries
-from quorate.cluster.state_machine.tasks.type_options import QUEUE_LEFT_OUT
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Listing, Read, visible_counts, visible_page
 from quorate.gateway.schema.problems import Problem

@@ -23,11 +23,11 @@ from prometheus_client.registry import Collector
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView, ListLimits
-from quorate.cluster.state_machine.memory.sizes import KEY_BYTES
 from quorate.cluster.state_machine.queries import Count, ListDurations, ListQueues, QueueView
+from quorate.cluster.state_machine.records.durations import BOUNDS_MS, DurationsRow, Plain
+from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
+from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.schedules.queries import CountSchedules, ScheduleCounts
-from quorate.cluster.state_machine.tasks.durations import BOUNDS_MS, DurationsRow, Plain
-from quorate.cluster.state_machine.tasks.idempotency import KEYS_MAX, Keys
 from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import STALE

@@ -11,6 +11,8 @@ from dataclasses import replace
 from typing import TypeVar
 
 from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.operations.bulk_operations import FILTERS_FROM
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import (
     FAILURE_STEP_MS,
     CountTasks,
@@ -21,8 +23,6 @@ from quorate.cluster.state_machine.queries import (
     TaskPage,
 )
 from quorate.cluster.state_machine.searches import joined
-from quorate.cluster.state_machine.tasks.bulk_operations import FILTERS_FROM
-from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.gateway.api.queues import started
 from quorate.gateway.api.tasks import page
 from quorate.gateway.schema import queries, serializers, task_filters, timestamps

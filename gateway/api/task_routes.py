@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.tasks.operations import OperationKind
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.gateway.access.roles import Role
 from quorate.gateway.api import (
     queues,

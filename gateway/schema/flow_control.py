@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.flow_control.records import (
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.records.settings import (
     WEIGHT_MAX,
     LimitSettings,
     QueueSettings,
     Rate,
 )
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Schema
 from quorate.gateway.schema.fields import Field, Members, Shape

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_QUEUE,
     PRIORITY_MAX,
     PRIORITY_NORMAL,
     Policy,
+    UniqueAmong,
 )
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import (

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
-from quorate.cluster.state_machine.tasks.operations import OperationKind
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.response_types import (
     ANY,

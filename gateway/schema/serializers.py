@@ -12,9 +12,8 @@ from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.status import ClusterStatus, MemberStatus, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView
-from quorate.cluster.state_machine.flow_control.records import QueueSettings, Rate, UniqueAmong
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Backoff, Unique
+from quorate.cluster.state_machine.new_task import Backoff, Unique, UniqueAmong
 from quorate.cluster.state_machine.queries import (
     FailureGroup,
     OperationView,
@@ -24,6 +23,7 @@ from quorate.cluster.state_machine.queries import (
     TaskView,
     WorkerView,
 )
+from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
 from quorate.gateway.schema import positions, timestamps, trace_context
 from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
 

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
-from quorate.cluster.state_machine.tasks.error_patterns import pattern_of
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.gateway.schema import field_types, request_bodies, timestamps, worker_bodies
 from quorate.gateway.schema.field_types import Check, Schema
 from quorate.gateway.schema.fields import Field, Members, Shape

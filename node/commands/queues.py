@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from quorate.cluster.state_machine.flow_control.records import WEIGHT_MAX
+from quorate.cluster.state_machine.records.settings import WEIGHT_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
 from quorate.gateway.schema.flow_control import LENGTH_MAX

@@ -37,12 +37,6 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import (
-    LimitSettings,
-    QueueSettings,
-    Rate,
-    UniqueAmong,
-)
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -54,7 +48,9 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
     Unique,
+    UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import GetTask
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
@@ -64,6 +60,8 @@ from quorate.cluster.state_machine.queue_commands import (
     ResumeQueue,
     RetryDead,
 )
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -75,8 +73,6 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 KIND = Kind(
     "resize",

@@ -8,12 +8,13 @@ from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
 from quorate.cluster.state_machine.commands import Noted, SetKeyRetention
-from quorate.cluster.state_machine.flow_control import keys, overruns, savings, usage
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.shares import Tenant
+from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.snapshot import flow_control
-from quorate.cluster.state_machine.tasks import duplicates, outcomes, transitions
+from quorate.cluster.state_machine.tasks import duplicates, outcomes, overruns, transitions
 
 PROFILE = "limited"
 

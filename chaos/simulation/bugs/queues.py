@@ -12,19 +12,15 @@ from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.model import Task, TaskStatus, Worker
 from quorate.cluster.state_machine.new_task import Kind
-from quorate.cluster.state_machine.scheduling import ready_tasks, scheduler
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import by_seat
+from quorate.cluster.state_machine.operations import bulk_operations
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind
+from quorate.cluster.state_machine.records import ready_tasks, type_options
+from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.worker_groups import by_seat
+from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.snapshot import reader
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    bulk_operations,
-    duplicates,
-    outcomes,
-    submissions,
-    type_options,
-)
-from quorate.cluster.state_machine.tasks.operations import Operation, OperationKind
+from quorate.cluster.state_machine.tasks import duplicates, outcomes, submissions
 
 PROFILE = "steered"
 _REACH = 3  # With the planted bug, a purge stops after this many tasks.

@@ -20,7 +20,6 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.commands import Command, Complete, Fail, Register, Submit
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
 from quorate.cluster.state_machine.new_task import (
     NO_EXTRAS,
     Backoff,
@@ -30,6 +29,7 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
     Unique,
+    UniqueAmong,
 )
 from quorate.cluster.state_machine.queries import Count, GetTask, Query
 

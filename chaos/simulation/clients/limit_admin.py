@@ -17,14 +17,19 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import (
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_QUEUE,
+    Idempotency,
+    NewTask,
+    Unique,
+    UniqueAmong,
+)
+from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,
     QueueSettings,
     Rate,
-    UniqueAmong,
 )
-from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE, Idempotency, NewTask, Unique
 from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 
 

@@ -9,6 +9,7 @@ from quorate.chaos.simulation.clients.clients import QUEUES, Client
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.state_machine.commands import Cancel, Drain, Retry
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import ListDead, ListTasks, ListWorkers, Query
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
@@ -18,8 +19,7 @@ from quorate.cluster.state_machine.queue_commands import (
     ResumeQueue,
     RetryDead,
 )
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
 

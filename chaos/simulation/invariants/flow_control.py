@@ -20,16 +20,21 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     SettingsChanged,
 )
-from quorate.cluster.state_machine.flow_control.records import (
+from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    NO_EXTRAS,
+    Kind,
+    Unique,
+    UniqueAmong,
+)
+from quorate.cluster.state_machine.records.settings import (
     NO_SETTINGS,
     LimitSettings,
     QueueSettings,
     Rate,
-    UniqueAmong,
 )
-from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Kind, Unique
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.

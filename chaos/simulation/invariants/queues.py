@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus, Worker
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
     PauseChanged,
@@ -37,7 +38,6 @@ from quorate.cluster.state_machine.queue_commands import (
     RetryDead,
     Started,
 )
-from quorate.cluster.state_machine.tasks.operations import OperationKind
 
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 

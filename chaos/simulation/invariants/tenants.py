@@ -12,9 +12,9 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 

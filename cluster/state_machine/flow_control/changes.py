@@ -11,21 +11,17 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     SettingsChanged,
 )
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.limit_registry import (
+from quorate.cluster.state_machine.model import PROCESSING, SharedKind
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limit_registry import (
     Limit,
     LimitKey,
     Limits,
     tenant_gate,
 )
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
-from quorate.cluster.state_machine.model import PROCESSING, SharedKind
-from quorate.cluster.state_machine.scheduling.queues import Queue
-from quorate.cluster.state_machine.scheduling.sub_queues import (
-    Head,
-    LimitedSubQueue,
-    SubQueue,
-)
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.state import State
 
 FLOW_CONTROL_FROM = 3  # The first state machine version with limits, tenants and keys.

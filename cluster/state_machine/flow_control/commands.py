@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 
 
 class SettingsChanged(NamedTuple):

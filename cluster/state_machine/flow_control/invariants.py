@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
-from quorate.cluster.state_machine.flow_control.limit_registry import by_timer
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS
-from quorate.cluster.state_machine.flow_control.unique_tasks import (
+from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED, Task, key_of
+from quorate.cluster.state_machine.records.gates import Gate, Waiter
+from quorate.cluster.state_machine.records.limit_registry import by_timer
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.unique_tasks import (
     Submission,
     UniqueKey,
     scope_of,
     unique_key,
 )
-from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED, Task, key_of
-from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import State
 
 

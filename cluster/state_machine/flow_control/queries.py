@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.flow_control.limit_registry import Limit
-from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.limit_registry import Limit
+from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.state import State
 
 

@@ -19,10 +19,10 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.limit_registry import Gates
 from quorate.cluster.state_machine.model import Task
-from quorate.cluster.state_machine.scheduling.sub_queues import (
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limit_registry import Gates
+from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
     QueuePartition,

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.flow_control.gates import Waiter
-from quorate.cluster.state_machine.scheduling.sub_queues import LimitedSubQueue
+from quorate.cluster.state_machine.records.dead_letters import DeadLetters
+from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue
+from quorate.cluster.state_machine.records.task_index import Listing
 from quorate.cluster.state_machine.sharded_dict import Table
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import Space, State
-from quorate.cluster.state_machine.tasks.dead_letters import DeadLetters
-from quorate.cluster.state_machine.tasks.task_index import Listing
 
 _STATE_PARTS = (
     *("events", "ring", "keys", "operations", "sessions", "lost", "timeouts", "timers", "dated"),

@@ -8,7 +8,8 @@ from quorate.cluster.state_machine.commands import (
     Refused,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.memory import quota, sizes
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,

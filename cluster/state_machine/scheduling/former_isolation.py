@@ -24,6 +24,8 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     Worker,
 )
+from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling.isolation import (
     by_last_lease,
     by_leases,
@@ -32,8 +34,6 @@ from quorate.cluster.state_machine.scheduling.isolation import (
     is_blocked,
     reserved_in,
 )
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.flow_control import keys
 from quorate.cluster.state_machine.model import (
     PLACE_STEP,
     Task,
@@ -15,15 +14,16 @@ from quorate.cluster.state_machine.model import (
     key_of,
     place_of,
 )
-from quorate.cluster.state_machine.scheduling.ready_tasks import partition_key
-from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
-from quorate.cluster.state_machine.scheduling.sub_queues import (
+from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.ready_tasks import partition_key
+from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
     QueuePartition,
     by_order,
 )
-from quorate.cluster.state_machine.scheduling.worker_groups import Profile, WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_seat
+from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
 from quorate.cluster.state_machine.state import State
 
 

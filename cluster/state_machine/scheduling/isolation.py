@@ -17,8 +17,8 @@ from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PLACES_PER_MS, Run, Task, Worker, place_of
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_seat
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 

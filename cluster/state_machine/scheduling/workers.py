@@ -39,13 +39,12 @@ from quorate.cluster.state_machine.commands import (
     Suspend,
     Ticked,
 )
-from quorate.cluster.state_machine.flow_control import overruns
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import SLOTS_MAX, Run, Worker, WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, suspects
+from quorate.cluster.state_machine.tasks import leases, overruns, suspects
 
 # The first state machine version in which a worker keeps every task for at least `lease_ms`.
 WHOLE_LEASES_FROM: Final = 3

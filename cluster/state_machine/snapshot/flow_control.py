@@ -10,21 +10,17 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import Any
 
-from quorate.cluster.state_machine.flow_control import overruns
 from quorate.cluster.state_machine.flow_control.changes import limit_queue
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.limit_registry import Limit, tenant_gate
-from quorate.cluster.state_machine.flow_control.overrun_records import Overrun
-from quorate.cluster.state_machine.flow_control.records import (
-    NO_SETTINGS,
-    LimitSettings,
-    QueueSettings,
-)
-from quorate.cluster.state_machine.flow_control.shares import Tenant, Tenants
-from quorate.cluster.state_machine.flow_control.unique_tasks import Submission
 from quorate.cluster.state_machine.model import SharedKind
 from quorate.cluster.state_machine.new_task import Kind, values_of_kind
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limit_registry import Limit, tenant_gate
+from quorate.cluster.state_machine.records.overrun_records import Overrun
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
+from quorate.cluster.state_machine.records.shares import Tenant, Tenants
+from quorate.cluster.state_machine.records.unique_tasks import Submission
 from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.tasks import overruns
 
 Row = tuple[Any, ...]
 

@@ -19,8 +19,8 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import Run, Task, Worker
+from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.schedules.records import Schedule
-from quorate.cluster.state_machine.tasks.operations import Operation
 
 SNAPSHOT_VERSION = 3  # The newest version that this program supports.
 

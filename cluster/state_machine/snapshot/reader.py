@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.events import Event, Position
-from quorate.cluster.state_machine.flow_control import keys, usage
+from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import (
     Moment,
@@ -26,9 +26,13 @@ from quorate.cluster.state_machine.model import (
     key_of,
 )
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Kind, TypeOptions
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind
+from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.idempotency import Remembered
+from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
 from quorate.cluster.state_machine.schedules.records import Definition, Schedule
-from quorate.cluster.state_machine.scheduling.sub_queues import SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import Node, WorkerGroup
 from quorate.cluster.state_machine.snapshot import flow_control
 from quorate.cluster.state_machine.snapshot.format import (
     FIELDS,
@@ -40,9 +44,6 @@ from quorate.cluster.state_machine.snapshot.format import (
 )
 from quorate.cluster.state_machine.state import Space
 from quorate.cluster.state_machine.tasks import leases, transitions
-from quorate.cluster.state_machine.tasks.idempotency import Remembered
-from quorate.cluster.state_machine.tasks.operations import Operation, OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 R = TypeVar("R")
 

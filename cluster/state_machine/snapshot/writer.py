@@ -9,12 +9,14 @@ from typing import Any, TypeVar
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.events import values_of_event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import Task, Worker
 from quorate.cluster.state_machine.new_task import TypeOptions, values_of_extras, values_of_kind
+from quorate.cluster.state_machine.operations.records import Operation
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
+from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.schedules.records import Schedule
-from quorate.cluster.state_machine.scheduling.sub_queues import LimitedSubQueue, SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.snapshot import flow_control
 from quorate.cluster.state_machine.snapshot.format import (
     SCHEDULE_COUNTS,
@@ -24,8 +26,6 @@ from quorate.cluster.state_machine.snapshot.format import (
     form_of,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.idempotency import REMEMBERED_MS
-from quorate.cluster.state_machine.tasks.operations import Operation
 
 # The maximum number of records per section. A record's index in its section must fit in one byte.
 RECORDS_MAX = 256

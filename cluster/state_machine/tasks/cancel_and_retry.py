@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Accepted, Cancel, Refusal, Refused, Retry
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.queue_commands import Removed, RemoveDead
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import exceptions, leases, outcomes, suspects, transitions
 

@@ -15,7 +15,6 @@ from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import (
     LOST,
     PENDING,
@@ -31,8 +30,9 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import Progress
+from quorate.cluster.state_machine.records import durations, sizes
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import durations, transitions
+from quorate.cluster.state_machine.tasks import transitions
 
 # The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2

@@ -18,8 +18,7 @@ from quorate.cluster.state_machine.commands import (
     Release,
     Report,
 )
-from quorate.cluster.state_machine.flow_control import overruns
-from quorate.cluster.state_machine.memory import quota, sizes
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     COMPLETED,
     DELIVERIES_KILLED_MAX,
@@ -30,15 +29,10 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
 )
 from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.records import durations, sizes
 from quorate.cluster.state_machine.scheduling import former_isolation, workers
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    durations,
-    exceptions,
-    leases,
-    suspects,
-    transitions,
-)
+from quorate.cluster.state_machine.tasks import exceptions, leases, overruns, suspects, transitions
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
 BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.

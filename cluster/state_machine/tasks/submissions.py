@@ -16,23 +16,23 @@ from quorate.cluster.state_machine.commands import (
     Submitted,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.flow_control import keys
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
 from quorate.cluster.state_machine.new_task import (
     NO_EXTRAS,
     Idempotency,
     NewTask,
+    UniqueAmong,
     kind_as_submitted,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.scheduling import scheduler
-from quorate.cluster.state_machine.scheduling.queues import Queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates, transitions
-from quorate.cluster.state_machine.tasks.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 
 SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
 

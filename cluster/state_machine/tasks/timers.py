@@ -10,19 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.flow_control import overruns, usage
-from quorate.cluster.state_machine.memory import quota, sizes
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import LOST, SCHEDULED, Task, Worker, due_key, due_ms
+from quorate.cluster.state_machine.operations import bulk_operations
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler, workers
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
-from quorate.cluster.state_machine.tasks import (
-    bulk_operations,
-    leases,
-    outcomes,
-    suspects,
-    transitions,
-)
+from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, suspects, transitions
 
 UNITS_MAX = 1_000
 

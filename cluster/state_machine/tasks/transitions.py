@@ -7,8 +7,7 @@ task, the dead letters, and the task's timer.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX
-from quorate.cluster.state_machine.flow_control import keys
-from quorate.cluster.state_machine.memory import quota, sizes
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     FAILED,
     FINAL,
@@ -26,6 +25,7 @@ from quorate.cluster.state_machine.model import (
     key_of,
     turn_of,
 )
+from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates
 

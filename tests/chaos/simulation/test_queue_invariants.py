@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Run, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
@@ -34,8 +35,7 @@ from quorate.cluster.state_machine.queue_commands import (
     ResumeQueue,
     RetryDead,
 )
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 WORKER = "worker"
 

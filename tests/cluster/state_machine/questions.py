@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
 )
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
     PauseQueue,
@@ -41,8 +42,7 @@ from quorate.cluster.state_machine.queue_commands import (
     ResumeQueue,
     RetryDead,
 )
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.tasks.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from tests.cluster.state_machine.reference_records import ENDED, WAITING, load_of
 from tests.cluster.state_machine.reference_suspects import Suspects, held_of
 

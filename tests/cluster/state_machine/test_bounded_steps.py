@@ -5,6 +5,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Complete, Offer, RaiseVersion, Submit
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import (
     CountTasks,
     GetOperation,
@@ -13,8 +14,7 @@ from quorate.cluster.state_machine.queries import (
     ListWorkers,
 )
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from tests.cluster.state_machine.forms import sources_only
 from tests.steps import counting_steps
 

@@ -17,8 +17,8 @@ from quorate.cluster.state_machine.model import (
     by_turn,
     turn_of,
 )
-from quorate.cluster.state_machine.scheduling.sub_queues import QueuePartition, SubQueue
-from quorate.cluster.state_machine.scheduling.worker_groups import Node, WorkerGroup
+from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 

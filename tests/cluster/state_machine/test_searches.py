@@ -5,6 +5,7 @@ import pytest
 from quorate.cluster.state_machine import searches
 from quorate.cluster.state_machine.commands import RaiseVersion, SetTypeOptions
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import (
     FAILURE_STEP_MS,
     FAILURE_STEPS,
@@ -12,8 +13,7 @@ from quorate.cluster.state_machine.queries import (
     ListFailures,
     ListTasks,
 )
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 
 @pytest.fixture

@@ -36,7 +36,6 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.memory.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
 from quorate.cluster.state_machine.queries import (
@@ -51,6 +50,7 @@ from quorate.cluster.state_machine.queries import (
     WorkerLeases,
 )
 from quorate.cluster.state_machine.queue_commands import RemoveDead
+from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from tests.cluster.state_machine.questions import (
     ACTIONS,
     ANYTHING,

@@ -12,9 +12,9 @@ from quorate.cluster.state_machine.commands import Cancel, Release, Report, Retr
 from quorate.cluster.state_machine.event_history import EMPTY, ENTRIES_MAX
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.queries import Timeline
+from quorate.cluster.state_machine.records import sizes
 from tests.cluster.state_machine.workload import entries
 
 

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.queries import (
     ListWorkers,
     WorkerLeases,
 )
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 
 def listed(driver, *, limit=50, cursor=None, namespace="default", **filters):

@@ -36,12 +36,6 @@ from quorate.cluster.state_machine.commands import (
     Tick,
 )
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import (
-    LimitSettings,
-    QueueSettings,
-    Rate,
-    UniqueAmong,
-)
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -52,7 +46,9 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
     Unique,
+    UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
@@ -62,6 +58,8 @@ from quorate.cluster.state_machine.queue_commands import (
     ResumeQueue,
     RetryDead,
 )
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -74,8 +72,6 @@ from quorate.cluster.state_machine.schedules.commands import (
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.scheduling.workers import CODE_VERSIONS_FROM
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 
 QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")

@@ -8,9 +8,8 @@ from typing import Any
 import pytest
 
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, TaskStatus
-from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions
+from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
 from quorate.gateway.schema import queries, requests, submissions
 from quorate.gateway.schema.flow_control import has_flow_control
 from quorate.gateway.schema.problems import Problem

@@ -7,12 +7,12 @@ import pytest
 
 from quorate.cluster.state_machine import queue_invariants
 from quorate.cluster.state_machine.flow_control import invariants as flow_invariants
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.records import QueueSettings, Rate, UniqueAmong
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Unique
+from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling import invariants as scheduling_invariants
 from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.copying import copy_of

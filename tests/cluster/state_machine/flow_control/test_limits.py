@@ -11,11 +11,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.flow_control.queries import GetLimit, ListLimits
-from quorate.cluster.state_machine.flow_control.records import (
-    LimitSettings,
-    QueueSettings,
-    Rate,
-)
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of

@@ -20,15 +20,10 @@ from quorate.cluster.state_machine.commands import (
     SubmittedTask,
 )
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import (
-    LimitSettings,
-    QueueSettings,
-    Rate,
-    UniqueAmong,
-)
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique
+from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
 from quorate.cluster.state_machine.queue_commands import PauseQueue, RemoveDead, ResumeQueue
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

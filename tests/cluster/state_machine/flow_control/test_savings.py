@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion, Suspend
-from quorate.cluster.state_machine.flow_control.records import Rate
 from quorate.cluster.state_machine.queue_commands import PauseQueue
+from quorate.cluster.state_machine.records.settings import Rate
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

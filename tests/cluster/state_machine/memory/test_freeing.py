@@ -9,10 +9,10 @@ import pytest
 from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import freeing
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.sorted_records import BLOCK_RECORDS
 from quorate.cluster.state_machine.state import Space, State
 from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
-from quorate.cluster.state_machine.tasks.task_index import PAGE_BITS
 from tests.cluster.state_machine.forms import sources_only
 
 

@@ -15,9 +15,9 @@ from quorate.cluster.state_machine.commands import (
     Tick,
 )
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.records import sizes
 
 # The quota's thresholds are multiples of one eighth of this limit, which is 10,000 bytes.
 MEMORY_BYTES_MAX = 80_000

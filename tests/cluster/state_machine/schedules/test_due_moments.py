@@ -4,10 +4,11 @@ import pytest
 
 from quorate.cluster.state_machine.commands import BeginTerm, Cancel, Retry, SetCalendar
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
-from quorate.cluster.state_machine.flow_control.records import QueueSettings
 from quorate.cluster.state_machine.new_task import Extras
 from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.records.settings import QueueSettings
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.schedules.records import (
     task_id_of,
 )
 from quorate.cluster.state_machine.tasks import timers
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import (
     MINUTE_MS,

@@ -15,8 +15,8 @@ from quorate.cluster.state_machine.commands import (
     Suspend,
 )
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
-from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
+from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling import former_isolation
 from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
 

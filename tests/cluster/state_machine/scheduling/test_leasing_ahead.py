@@ -14,8 +14,8 @@ from quorate.cluster.state_machine.commands import (
     Suspend,
 )
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
-from quorate.cluster.state_machine.flow_control.records import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.scheduling.scheduler import AHEAD_BYTES_MAX
 from tests.cluster.state_machine.conftest import Driver
 

@@ -7,13 +7,7 @@ import pytest
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
-from quorate.cluster.state_machine.flow_control.keys import KeyLine
-from quorate.cluster.state_machine.flow_control.limit_registry import FlowControl, Limit
-from quorate.cluster.state_machine.flow_control.shares import QueueTurns, Tenant, Tenants
-from quorate.cluster.state_machine.flow_control.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.memory.sizes import Tally
 from quorate.cluster.state_machine.model import (
     Moment,
     Run,
@@ -24,31 +18,37 @@ from quorate.cluster.state_machine.model import (
     due_key,
 )
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Kind, Policy
+from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
     PauseQueue,
     PurgeQueue,
     RetryDead,
 )
-from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.cluster.state_machine.scheduling.queues import Queue, Queues
-from quorate.cluster.state_machine.scheduling.ready_tasks import Ready
-from quorate.cluster.state_machine.scheduling.sub_queues import (
+from quorate.cluster.state_machine.records.dead_letters import DeadLetters
+from quorate.cluster.state_machine.records.gates import Gate, Waiter
+from quorate.cluster.state_machine.records.idempotency import Keys
+from quorate.cluster.state_machine.records.keys import KeyLine
+from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit
+from quorate.cluster.state_machine.records.queues import Queue, Queues
+from quorate.cluster.state_machine.records.ready_tasks import Ready
+from quorate.cluster.state_machine.records.shares import QueueTurns, Tenant, Tenants
+from quorate.cluster.state_machine.records.sizes import Tally
+from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
 )
-from quorate.cluster.state_machine.scheduling.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
+from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.snapshot.format import SCHEDULE_COUNTS
 from quorate.cluster.state_machine.snapshot.reader import UnknownVersion
 from quorate.cluster.state_machine.snapshot.writer import BYTES_MAX, RECORDS_MAX, dump
 from quorate.cluster.state_machine.state import Space, State
 from quorate.cluster.state_machine.tasks import timers
-from quorate.cluster.state_machine.tasks.dead_letters import DeadLetters
-from quorate.cluster.state_machine.tasks.idempotency import Keys
-from quorate.cluster.state_machine.tasks.operations import OperationKind, Operations
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only

@@ -3,11 +3,10 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, RaiseVersion, Retry, Submit
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy, Unique
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy, Unique, UniqueAmong
+from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RemoveDead
-from quorate.cluster.state_machine.tasks.operations import OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

@@ -3,8 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import BeginTerm, SetKeyRetention, Submit
-from quorate.cluster.state_machine.flow_control.records import UniqueAmong
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
 from quorate.cluster.state_machine.queue_commands import PurgeQueue
 from quorate.cluster.state_machine.tasks import submissions
 from tests.cluster.state_machine.copying import copy_of

@@ -12,8 +12,8 @@ from quorate.cluster.state_machine.commands import (
     Tick,
 )
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
-from quorate.cluster.state_machine.flow_control.records import LimitSettings
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
+from quorate.cluster.state_machine.records.settings import LimitSettings
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 

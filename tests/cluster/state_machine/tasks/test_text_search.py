@@ -7,7 +7,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.queries import ListTasks
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.text_search import JSON, MSGPACK
 
 FORMATS = {

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from quorate.cluster.state_machine.memory import sizes
 from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy, TypeOptions
+from quorate.cluster.state_machine.records import sizes
 
 # The memory limit for the options of all types together. If it is exceeded, the oldest options are
 # removed.
@@ -27,7 +27,7 @@ class OptionsByType:
     __slots__ = ("_by_type", "_newest", "bytes_used")
 
     def __init__(self) -> None:
-        self.bytes_used = 0  # As estimated by `memory/sizes.py`.
+        self.bytes_used = 0  # As estimated by `records/sizes.py`.
         self._by_type: dict[tuple[str, str], TypeOptions] = {}  # By namespace and type.
         # A cache of the last call of `_applied`: its argument and its result.
         self._newest: tuple[Kind, Kind] | None = None

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
 )
-from quorate.cluster.state_machine.tasks import type_options
+from quorate.cluster.state_machine.records import type_options
 from tests.cluster.state_machine.conftest import Driver
 
 EVERYTHING = 0b111111111

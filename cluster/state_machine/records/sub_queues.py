@@ -16,15 +16,15 @@ from abc import abstractmethod
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.flow_control.gates import Waiter
-from quorate.cluster.state_machine.flow_control.limit_registry import Limits
-from quorate.cluster.state_machine.flow_control.shares import Tenant
 from quorate.cluster.state_machine.model import Task, by_turn
+from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.records.limit_registry import Limits
+from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.scheduling.queues import Queue
-    from quorate.cluster.state_machine.scheduling.worker_groups import WorkerGroup
+    from quorate.cluster.state_machine.records.queues import Queue
+    from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 
 PartitionKey = tuple[str, str, tuple[str, ...]]  # Namespace, queue and required tags.
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.

@@ -1,8 +1,7 @@
-"""The settings of queues and limits, and the options for deduplicating unique tasks."""
+"""The settings of queues and limits."""
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Any, NamedTuple
 
 WEIGHT_MAX = 1_000
@@ -59,11 +58,3 @@ class QueueSettings(NamedTuple):
 
 
 NO_SETTINGS = QueueSettings()
-
-
-class UniqueAmong(StrEnum):
-    """Which earlier tasks a unique task is compared with."""
-
-    WAITING = "waiting"  # Unfinished tasks that are not running at present.
-    UNFINISHED = "unfinished"
-    RECENT = "recent"  # Tasks submitted in the last `Unique.period_ms`, with any status.

@@ -12,11 +12,12 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.operations import filtered_actions
+from quorate.cluster.state_machine.operations.records import OPEN_MAX, Operation, OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RetryDead, Started
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, filtered_actions, transitions
-from quorate.cluster.state_machine.tasks.operations import OPEN_MAX, Operation, OperationKind
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.tasks import cancel_and_retry, transitions
 
 FILTERS_FROM = 3  # The first state machine version with actions on tasks that match a filter.
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.

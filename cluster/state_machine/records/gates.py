@@ -10,7 +10,7 @@ the scheduler skips the whole group.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.flow_control.records import Rate
+from quorate.cluster.state_machine.records.settings import Rate
 
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20

@@ -11,7 +11,7 @@ but the scheduler does not see its holder.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.model import Task, key_of, place_of
-from quorate.cluster.state_machine.scheduling.queues import Queue
+from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 

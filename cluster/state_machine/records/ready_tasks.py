@@ -2,16 +2,16 @@
 
 This module does not assign tasks: `scheduler.py` does. Suspects (tasks whose worker was lost) wait
 in separate sub-queues, which `isolation.py` serves. A task with an ordering key is added only when
-it has acquired the lock on that key (see `flow_control/keys.py`).
+it has acquired the lock on that key (see `records/keys.py`).
 """
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.flow_control.limit_registry import FlowControl
-from quorate.cluster.state_machine.flow_control.shares import Tenants
 from quorate.cluster.state_machine.model import SharedKind, Task
-from quorate.cluster.state_machine.scheduling.queues import Queue
-from quorate.cluster.state_machine.scheduling.sub_queues import (
+from quorate.cluster.state_machine.records.limit_registry import FlowControl
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.shares import Tenants
+from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     Lane,
     LimitedSubQueue,

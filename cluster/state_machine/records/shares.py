@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.flow_control.gates import Waiter
+from quorate.cluster.state_machine.records.gates import Waiter
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
 # A multiplier for packing several numbers into `Tenant.rank`. It is larger than any counter, and

@@ -9,15 +9,15 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.flow_control.gates import Gate, Waiter
-from quorate.cluster.state_machine.flow_control.overrun_records import Overruns
-from quorate.cluster.state_machine.flow_control.records import LimitSettings
+from quorate.cluster.state_machine.records.gates import Gate, Waiter
+from quorate.cluster.state_machine.records.overrun_records import Overruns
+from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.model import SharedKind
-    from quorate.cluster.state_machine.scheduling.queues import Queue
-    from quorate.cluster.state_machine.scheduling.sub_queues import LimitedSubQueue
+    from quorate.cluster.state_machine.records.queues import Queue
+    from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue
 
 LimitKey = tuple[str, str]  # Namespace and name.
 # Pairs of a limit's name and the number of its units that a task needs.

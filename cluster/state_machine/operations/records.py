@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 
 OPEN_MAX = 100  # The maximum number of unfinished operations. Further operations are refused.
 REMEMBERED_MS = 3_600_000  # How long a finished operation can still be queried, in cluster time.

@@ -5,9 +5,9 @@ from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.model import Moment, Run, Task, TaskStatus
 from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
-from quorate.cluster.state_machine.tasks.task_index import PAGE_BITS, Listing
 
 NUMBERS = 1 << PAGE_BITS
 STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)

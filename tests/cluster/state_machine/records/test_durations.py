@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Release
 from quorate.cluster.state_machine.queries import ListDurations
-from quorate.cluster.state_machine.tasks.durations import (
+from quorate.cluster.state_machine.records.durations import (
     BOUNDS_MS,
     COUNTED_FROM,
     OTHER,

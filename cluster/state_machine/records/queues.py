@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.flow_control.gates import Gate
-from quorate.cluster.state_machine.flow_control.records import NO_SETTINGS, QueueSettings
-from quorate.cluster.state_machine.flow_control.shares import QueueTurns, Tenants
 from quorate.cluster.state_machine.model import WAITING, Task, TaskStatus, by_turn, place_of
+from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
+from quorate.cluster.state_machine.records.shares import QueueTurns, Tenants
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.flow_control.keys import KeyLine
+    from quorate.cluster.state_machine.records.keys import KeyLine
 
 _by_name = attrgetter("name")
 
@@ -54,7 +54,7 @@ class Queue:
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
-        # How many runs have timed out but may go on: see `flow_control/overruns.py`.
+        # How many runs have timed out but may go on: see `tasks/overruns.py`.
         self.overruns = 0
         self.overrun_keys: dict[
             str, str

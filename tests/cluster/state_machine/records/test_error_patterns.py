@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.cluster.state_machine.tasks.error_patterns import PATTERN_CHARACTERS_MAX, pattern_of
+from quorate.cluster.state_machine.records.error_patterns import PATTERN_CHARACTERS_MAX, pattern_of
 
 
 @pytest.mark.parametrize(

@@ -15,13 +15,13 @@ from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import Task, TaskStatus
-from quorate.cluster.state_machine.sorted_records import Ordered
-from quorate.cluster.state_machine.tasks.error_patterns import (
+from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     has_pattern,
     surcharge_of_pattern,
 )
-from quorate.cluster.state_machine.tasks.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 
 PAGE_BITS: Final = 9  # A page covers 512 consecutive task numbers.

@@ -3,6 +3,9 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, Complete, Refusal, Release, Retry, Tick
+from quorate.cluster.state_machine.operations import bulk_operations
+from quorate.cluster.state_machine.operations import records as operations
+from quorate.cluster.state_machine.operations.records import REMEMBERED_MS, OperationKind
 from quorate.cluster.state_machine.queries import (
     Count,
     GetOperation,
@@ -17,9 +20,8 @@ from quorate.cluster.state_machine.queue_commands import (
     RetryDead,
     Started,
 )
-from quorate.cluster.state_machine.tasks import bulk_operations, operations, timers
-from quorate.cluster.state_machine.tasks.operations import REMEMBERED_MS, OperationKind
-from tests.cluster.state_machine.tasks.test_dead_letters import dead, die
+from quorate.cluster.state_machine.tasks import timers
+from tests.cluster.state_machine.records.test_dead_letters import dead, die
 
 
 def operation(driver, operation_id="o"):

@@ -1,0 +1,1 @@
+"""Operations: purges and other actions on many tasks, which take several log entries."""
