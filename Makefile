@@ -3,7 +3,8 @@
 
 VENV ?= .venv
 PYTHON ?=
-PROCESSES ?= auto
+# Tests wait for a third of their time, so one more runs at once than there are processors.
+PROCESSES ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 MINUTES ?= 30
 # tests/suites.py describes the suites.
 comma := ,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import random
@@ -43,6 +44,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # `nohup` does the same with SIGHUP.
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
+# Thousands of collected tests make each full garbage collection slow, so collect less often.
+gc.set_threshold(20_000)
 
 # Hypothesis tries 30 examples for each property, or 100 if QUORATE_TEST_EXAMPLES is set.
 EXAMPLES = 100 if "QUORATE_TEST_EXAMPLES" in os.environ else 30
