@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import Any, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
 UNKNOWN_CONTENT_TYPE = "application/octet-stream"
 PRIORITY_MAX = 9
 PRIORITY_NORMAL = 4
+
+_new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
 class Backoff(NamedTuple):
@@ -79,11 +81,21 @@ class Kind(NamedTuple):
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> Kind:
         """Build a `Kind` from unpacked *values*, in which the policy is a plain tuple."""
-        kind = cls(*values)
-        max_attempts, backoff, *limits = cast("tuple[Any, ...]", kind.policy)
-        return kind._replace(policy=Policy(max_attempts, Backoff(*backoff), *limits))
+        given: tuple[Any, ...] = cls(*values)
+        kind: Kind = _new(
+            cls, (*given[:_POLICY], _policy_of(given[_POLICY]), *given[_POLICY + 1 :])
+        )
+        return kind
 
 
+def _policy_of(values: tuple[Any, ...]) -> Policy:
+    if values == _PLAIN:
+        return _PLAIN
+    max_attempts, backoff, *limits = values
+    return Policy(max_attempts, Backoff(*backoff), *limits)
+
+
+_POLICY: Final = Kind._fields.index("policy")
 _KIND_FIELDS = 7  # The number of leading `Kind` fields that every release of Quorate can read.
 _LATER_DEFAULTS = Kind("", "")[_KIND_FIELDS:]
 

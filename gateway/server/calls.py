@@ -41,6 +41,9 @@ CONTENT_BYTES_MAX = 2 << 20
 MEDIA_CHARACTERS_MAX = 256
 HEADER_CHARACTERS_MAX = 8_190  # The limit for one line of an HTTP header.
 PARAMETERS_MAX = 1_000  # A call's query with more parameters is refused unread.
+# A batch with more tasks is parsed on the thread, however few bytes it has. If its tasks all
+# differ, parsing it would hold the event loop for more than 10 ms.
+INLINE_TASKS_MAX = 250
 
 FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
 # The format of each object in a body, by the body's media type.
@@ -169,9 +172,10 @@ class HttpCall(Call):
             renewed_caller()  # A body can take minutes to arrive.
             if not content and empty is not None:
                 return parse(Body(empty, _WRITTEN_IN[media]))
-            if len(content) <= INLINE_BYTES_MAX and not is_slow:
-                return _parsed(content, media, parse, many)
-            return await aside(_parsed, content, media, parse, many)
+            if len(content) > INLINE_BYTES_MAX or is_slow:
+                return await aside(_parsed, content, media, parse, many)
+            body = _body_of(content, media, many)
+            return await aside(parse, body) if _is_long(body, many) else parse(body)
 
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
@@ -187,16 +191,26 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
 
 
 def _parsed(content: bytes, media: str, parse: Callable[[Body], T], many: str | None) -> T:
+    body = _body_of(content, media, many)
+    try:
+        return parse(body)
+    except Problem as problem:
+        free_gradually(body.value, problem)
+        raise
+
+
+def _body_of(content: bytes, media: str, many: str | None) -> Body:
     try:
         value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
     except Undecodable as error:
         raise Problem("undecodable", str(error)) from None
-    try:
-        return parse(Body(value, _WRITTEN_IN[media]))
-    except Problem as problem:
-        if len(content) > INLINE_BYTES_MAX:
-            free_gradually(value, problem)
-        raise
+    return Body(value, _WRITTEN_IN[media])
+
+
+def _is_long(body: Body, many: str | None) -> bool:
+    """Whether *body* is a batch with too many tasks to be parsed on the event loop."""
+    tasks = body.value.get(many) if many is not None and isinstance(body.value, dict) else None
+    return isinstance(tasks, list) and len(tasks) > INLINE_TASKS_MAX
 
 
 def _decoded(content: bytes, media: str) -> object:
@@ -338,9 +352,8 @@ class FrameCall(Call):
         many: str | None = None,
         is_slow: bool = False,
     ) -> T:
-        del many  # Batches have the same size limit as other frames.
         body = Body(self._body or empty or {}, _MSGPACK)
-        if self._is_large or is_slow:
+        if self._is_large or is_slow or _is_long(body, many):
             return await aside(parse, body)
         return parse(body)
 

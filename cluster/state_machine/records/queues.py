@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.keys import KeyLine
 
 _by_name = attrgetter("name")
+_NO_TASKS = dict.fromkeys(TaskStatus, 0)  # Copying this is much faster than iterating over an enum.
 
 
 class Queue:
@@ -64,7 +65,7 @@ class Queue:
         self.turns = turns
         self.served = turns.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.
-        self.by_status: dict[TaskStatus, int] = dict.fromkeys(TaskStatus, 0)
+        self.by_status: dict[TaskStatus, int] = _NO_TASKS.copy()
         self.size = 0  # Number of tasks.
         # Pending tasks by priority, in order of arrival. Most tasks are added at the end and
         # removed at the beginning.

@@ -105,12 +105,11 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
     by_id: dict[tuple[str, str], NewTask] = {}  # The new tasks that were found so far.
     bodies: dict[tuple[str, str], bytes] = {}  # By namespace and new idempotency key.
     unique: dict[tuple[UniqueKey, str | None], None] = {}
-    kind = None
+    namespace = None
     has_settings = False
     for new in tasks:
-        if new.kind is not kind:
-            kind = new.kind
-            namespace = kind.namespace
+        if namespace is None or new.kind.namespace != namespace:
+            namespace = new.kind.namespace
             space = state.space(namespace)
             has_settings = has_settings or bool(space.queues.with_settings)
         if new.idempotency is not None:
@@ -293,13 +292,11 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
 
 def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
     """Pass new tasks to the scheduler, except those whose ordering key another task has locked."""
-    ready = [
-        task
-        for task in tasks
-        if task.extras is None
-        or task.extras.key is None
-        or keys.claim(kind.home, task, task.extras.key)
-    ]
+    ready = []
+    for task in tasks:
+        key = None if task.extras is None else task.extras.key
+        if key is None or keys.claim(kind.home, task, key):
+            ready.append(task)
     if kind.home.overruns:
         ready = [task for task in ready if not keys.is_held_back(task)]
     if ready:
