@@ -281,6 +281,8 @@ async def wide_records(node: Node) -> None:
     await node.fill("register", [{"types": types, "queues": ["idle"]}] * 1_000)
     await node.ask("GET /queues", "GET /limits", "GET /workers", "GET /metrics")
     await node.ask("GET /cluster/history", "GET /cluster/log?limit=1000&events=true")
+    for name in ("tasks", "queues", "limits", "workers", "health", "cluster_log"):
+        await node.measure(f"50 times {name} in one message", node.calls(*[(name, {})] * 50))
 
 
 GROUPS = {

@@ -75,29 +75,40 @@ class Replica(Participant):
         """Answer *query* from a state that is new enough for *consistency* and *min_index*.
 
         Raises:
+            QuorateError: as `wait_readable`.
+        """
+        await self.wait_readable(consistency, min_index, timeout_seconds)
+        return self.read_now(query)
+
+    async def wait_readable(
+        self, consistency: Consistency, min_index: int, timeout_seconds: float
+    ) -> None:
+        """Wait until this node's state is new enough for *consistency* and *min_index*.
+
+        Raises:
             NoQuorum: no leader confirmed the read in time.
             NotCaughtUp: this node did not apply *min_index* in time.
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
-        if consistency is Consistency.LINEARIZABLE or min_index > self._engine.applied_index:
-            self._proposals.check_backlog(Traffic.READ)
-            with self._backlog.one_more():
-                await self._wait_until_readable(consistency, min_index, timeout_seconds)
+        is_linearizable = consistency is Consistency.LINEARIZABLE
+        if not is_linearizable and min_index <= self._engine.applied_index:
+            return
+        self._proposals.check_backlog(Traffic.READ)
+        with self._backlog.one_more():
+            deadline = self._loop.time() + timeout_seconds
+            index = min_index
+            if is_linearizable:
+                index = max(index, await self._read_index.index(deadline))
+            await self._applied_waiters.wait(index, deadline)
+
+    def read_now(self, query: Query[A]) -> Answered[A]:
+        """Answer *query* from this node's state as it is."""
         return Answered(
             self.machine.answer(query),
             self._engine.applied_index,
             self._engine.term,
             self._view.staleness_seconds(),
         )
-
-    async def _wait_until_readable(
-        self, consistency: Consistency, min_index: int, timeout_seconds: float
-    ) -> None:
-        deadline = self._loop.time() + timeout_seconds
-        index = min_index
-        if consistency is Consistency.LINEARIZABLE:
-            index = max(index, await self._read_index.index(deadline))
-        await self._applied_waiters.wait(index, deadline)
 
     async def committed_index(self, *, timeout_seconds: float) -> int:
         """Ask the leader for its commit index. This adds no entry to the log.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar, cast
@@ -125,10 +124,9 @@ async def _shown(view: ScheduleView) -> dict[str, object]:
 
 async def _all_shown(views: Sequence[ScheduleView]) -> list[dict[str, object]]:
     shown = []
-    for number, view in enumerate(views, start=1):
+    for view in views:
+        await turns.next_step()
         shown.append(await _shown(view))
-        if number % turns.RECORDS_MAX == 0:
-            await asyncio.sleep(0)
     return shown
 
 

@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.queries import (
     FailureGroup,
     ListTasks,
     Query,
-    Span,
     TaskPage,
 )
 from quorate.cluster.state_machine.searches import joined
@@ -60,7 +59,7 @@ async def list_failures(call: Call) -> Reply:
     until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
     query = replace(query, until_ms=until_ms)
     until = _end_of_search()
-    answered = await call.service.read(query, await _own_turn(call.service, reading))
+    answered = await call.service.read(query, reading)
     groups: dict[tuple[str, str], FailureGroup] = {}
     others = 0
     while True:
@@ -114,7 +113,7 @@ async def _act(call: Call, kind: OperationKind) -> Reply:
 
 async def _count(service: Service, query: CountTasks) -> Reply:
     until = _end_of_search()
-    answered = await service.read(query, await _own_turn(service, FRESH))
+    answered = await service.read(query, FRESH)
     matching = answered.value.matching
     while answered.value.next is not None:
         query = replace(query, cursor=answered.value.next)
@@ -126,7 +125,6 @@ async def _count(service: Service, query: CountTasks) -> Reply:
 async def _found(service: Service, query: ListTasks, reading: Reading) -> Answered[TaskPage]:
     """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
     until = asyncio.get_running_loop().time() + PAGE_SECONDS
-    reading = await _own_turn(service, reading)
     answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
     tasks, following = answered.value
     while following is not None and len(tasks) < query.limit and _is_before(until):
@@ -144,17 +142,6 @@ async def _found(service: Service, query: ListTasks, reading: Reading) -> Answer
     return replace(answered, value=TaskPage(tasks, following))
 
 
-async def _own_turn(service: Service, reading: Reading) -> Reading:
-    """Wait until the state is fresh enough, and for a turn in which no other search starts.
-
-    One message can bring a thousand searches. The result is the reading for the first step.
-    """
-    readable = await service.read(Span(), reading)
-    async with service.search_starts:
-        await asyncio.sleep(0)
-    return Reading(Consistency.STALE, readable.index)
-
-
 async def _next(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
     """Run the next step of a search, then pause for as long as the step took.
 
@@ -162,7 +149,6 @@ async def _next(service: Service, query: Query[A], index: int, until: float) -> 
         Problem: the search has taken too long, or the node is stopping.
     """
     clock = asyncio.get_running_loop()
-    await asyncio.sleep(0)  # No pause has followed the first step of the search.
     async with service.searching:
         if service.is_stopping:
             raise Problem("stopping", "the node is stopping: use another node")

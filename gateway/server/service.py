@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -31,6 +31,7 @@ from quorate.gateway.schema.positions import mark_of
 from quorate.gateway.schema.problems import Problem, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.server import turns
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.measurements import Measures
@@ -96,8 +97,6 @@ class Service:
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
-    # Held for one turn of the event loop before the first step of a search.
-    search_starts: asyncio.Lock = field(default_factory=asyncio.Lock)
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)
     readiness: Readiness = field(init=False)
@@ -245,10 +244,8 @@ class Service:
             return await self._answer(query, reading)
         return await scopes.answer(self.replica, caller, query, reading, self._answer)
 
-    def _answer(self, query: Query[A], reading: Reading) -> Awaitable[Answered[A]]:
-        return self.replica.read(
-            query,
-            consistency=reading.consistency,
-            min_index=reading.min_index,
-            timeout_seconds=self.timeout_seconds,
-        )
+    async def _answer(self, query: Query[A], reading: Reading) -> Answered[A]:
+        replica = self.replica
+        await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
+        await turns.next_step()
+        return replica.read_now(query)

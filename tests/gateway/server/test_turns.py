@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
+
+import pytest
 
 from quorate.gateway.server.admission import STARTS_MAX, Turns
-from quorate.gateway.server.turns import RECORDS_MAX, each
+from quorate.gateway.server.turns import SECONDS_MAX, each
+
+STEP_SECONDS = 0.003
 
 
 async def test_only_so_many_requests_start_in_one_iteration() -> None:
@@ -25,17 +30,32 @@ async def test_only_so_many_requests_start_in_one_iteration() -> None:
     assert (in_first_iteration, started) == (STARTS_MAX, 2 * STARTS_MAX + 1)
 
 
-async def test_a_long_page_leaves_the_loop_to_others_meanwhile() -> None:
-    iterations = 0
+class WorkLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock advances only by `work`, which it adds up for each iteration."""
 
-    def count() -> None:
-        nonlocal iterations
-        iterations += 1
-        asyncio.get_running_loop().call_soon(count)
+    def __init__(self):
+        super().__init__()
+        self.seconds = [0.0]
 
-    count()
+    def time(self):
+        return sum(self.seconds)
 
-    converted = await each(str, range(4 * RECORDS_MAX + 1))
+    def work(self, record):
+        self.seconds[-1] += STEP_SECONDS
+        return record
 
-    assert converted == [str(number) for number in range(4 * RECORDS_MAX + 1)]
-    assert iterations >= 4
+    def _run_once(self):
+        self.seconds.append(0.0)
+        super()._run_once()
+
+
+@pytest.mark.parametrize(("requests", "records"), [(1, 100), (100, 1), (20, 20)])
+def test_all_requests_share_the_time_of_an_iteration(requests, records):
+    async def pages(loop):
+        return await asyncio.gather(*(each(loop.work, range(records)) for _ in range(requests)))
+
+    with closing(WorkLoop()) as loop:
+        converted = loop.run_until_complete(pages(loop))
+
+    assert converted == [list(range(records))] * requests
+    assert SECONDS_MAX < max(loop.seconds) <= SECONDS_MAX + STEP_SECONDS
