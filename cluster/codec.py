@@ -29,9 +29,9 @@ import msgspec
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.state_machine import commands, queue_commands
 from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Submit, SubmitEach
-from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
-from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.hashing import hashed_values
+from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.new_task import (
     Extras,
     Idempotency,
@@ -180,9 +180,9 @@ def unpack_entry(raw: bytes) -> LogEntry:
         raise WireError(f"invalid log entry ({len(raw)} bytes): {error}") from error
 
 
-def pack_outcome(replies: Sequence[Any], events: Sequence[Event]) -> bytes:
-    """Pack an entry's replies and events, so that `StateMachine.seal` can hash them."""
-    return _pack((replies, [values_of_event(event) for event in events]))
+def pack_outcome(machine: StateMachine, applied: Applied) -> bytes:
+    """Pack the outcome of the entry that *machine* has just applied, for `StateMachine.seal`."""
+    return _pack(hashed_values(machine.version, applied.replies, applied.events))
 
 
 def dump_state_machine(machine: StateMachine) -> Iterator[bytes]:

@@ -165,7 +165,7 @@ class Participant:
         )
         self._view.entry_applied()
         check_version(self.machine, newest=self.settings.newest_version)
-        self.machine.seal(command, codec.pack_outcome(applied.replies, applied.events))
+        self.machine.seal(command, codec.pack_outcome(self.machine, applied))
         reach("replica.before_answers")
         start = 0
         for group in entry.groups:

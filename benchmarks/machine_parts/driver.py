@@ -122,7 +122,7 @@ class Driver:
         return len(oldest)
 
     def _seal(self, raw: bytes, applied: Applied) -> None:
-        self.machine.seal(raw, codec.pack_outcome(applied.replies, applied.events))
+        self.machine.seal(raw, codec.pack_outcome(self.machine, applied))
 
 
 class FlowDriver(Driver):

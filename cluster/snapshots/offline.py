@@ -66,7 +66,7 @@ def apply(machine: StateMachine, entries: Iterable[Entry]) -> None:
             wall_time_ms=entry.wall_time_ms,
         )
         check_version(machine)
-        machine.seal(content[1:], codec.pack_outcome(applied.replies, applied.events))
+        machine.seal(content[1:], codec.pack_outcome(machine, applied))
 
 
 def _snapshot(files: Files) -> Backup:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import ClassVar, Generic, NamedTuple, TypeVar
+from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.model import Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -56,14 +56,13 @@ class Refusal(StrEnum):
 
 
 class Refused(NamedTuple):
-    """The reply to a refused command: an error code and a message with the details.
-
-    The code and the message are part of `state_hash`, so all nodes of a cluster must produce
-    exactly the same message.
-    """
+    """The reply to a refused command: an error code and a message with the details."""
 
     refusal: Refusal
     detail: str
+    # Only for the refusals of versions 1 to 3, whose hash covers the message as it was released:
+    # the name of that message in `hashing.py`, and the values in it.
+    cause: tuple[Any, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

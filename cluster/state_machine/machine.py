@@ -11,7 +11,7 @@ It reads no clock and does no I/O. Its caller does the following for every log e
         cluster_time_ms=entry.cluster_time_ms,
         wall_time_ms=entry.wall_time_ms,
     )
-    machine.seal(raw, codec.pack_outcome(applied.replies, applied.events))
+    machine.seal(raw, codec.pack_outcome(machine, applied))
 
 The caller also proposes a `Tick` when `next_deadline` is reached. A command is validated before it
 changes the state. An invalid command gets a `Refused` reply. If a command raises an exception, that

@@ -35,6 +35,7 @@ Version 3:
 
 Version 4:
 - Snapshots have format 3 (`snapshot/format.py`).
+- The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 - The state records where recent terms start (`State.term_starts`).
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
   and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).

@@ -81,7 +81,7 @@ class StagedRun:
             cluster_time_ms=self.now_ms,
             wall_time_ms=self.now_ms,
         )
-        self.machine.seal(entry, codec.pack_outcome(applied.replies, applied.events))
+        self.machine.seal(entry, codec.pack_outcome(self.machine, applied))
         self.log.append(Entry(index, 1, entry))
         self.events += applied.events
         for node in NODES:

@@ -32,9 +32,7 @@ from quorate.cluster.state_machine.commands import (
     SubmitEach,
     Suspend,
     Tick,
-    Ticked,
 )
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.machine import StateMachine
@@ -323,19 +321,6 @@ def test_what_was_not_written_leaves_no_trace():
         codec.pack_command(Complete("a", 2**64, b""))
 
     assert codec.pack_command(Tick()).hex() == WRITTEN[Tick()]
-
-
-def test_an_outcome_tells_replies_and_events_apart():
-    event = Event(1, 0, 1, 40, "completed", "a")
-
-    outcomes = [
-        codec.pack_outcome([Ticked(1)], []),
-        codec.pack_outcome([Ticked(2)], []),
-        codec.pack_outcome([Ticked(1)], [event]),
-        codec.pack_outcome([Ticked(1)], [event._replace(kind="failed")]),
-    ]
-
-    assert len(set(outcomes)) == 4
 
 
 def a_machine():

@@ -46,6 +46,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
         return Refused(
             Refusal.QUEUES_FULL,
             f"{SET_QUEUES_MAX} queues have settings, which is the limit: reset some",
+            ("settings_full", SET_QUEUES_MAX),
         )
 
     queue = queues.open(command.queue)
@@ -73,6 +74,7 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
         return Refused(
             Refusal.LIMITS_FULL,
             f"a cluster can have at most {LIMITS_MAX} named limits: delete one first",
+            ("limits_full", LIMITS_MAX),
         )
 
     if known is not None:
@@ -95,7 +97,11 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     key = (command.namespace, command.name)
     limit = state.flow.by_key.get(key)
     if limit is None:
-        return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {command.name}")
+        return Refused(
+            Refusal.LIMIT_UNKNOWN,
+            f"there is no limit {command.name}",
+            ("limit_unknown", command.name),
+        )
     state.flow.remove(limit)
     _ask_again(state, key)
     state.happened_to_cluster("limit_deleted", error=f"limit {command.name}")
@@ -177,4 +183,5 @@ def _too_early(state: State) -> Refused:
         Refusal.UPGRADE_PENDING,
         f"the cluster uses version {state.machine_version} of its rules; limits need "
         f"version {FLOW_CONTROL_FROM}",
+        ("early_limit", state.machine_version),
     )

@@ -37,13 +37,13 @@ def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
     need = sizes.KEY_BYTES * keys
     for new in tasks:
         need += sizes.new_task_bytes(new)
-    return claim_bytes(state, need, what="tasks to come need")
+    return claim_bytes(state, need, what="tasks to come need", cause=("no_memory_for_tasks",))
 
 
-def claim_bytes(state: State, need: int, *, what: str) -> Refused | None:
+def claim_bytes(state: State, need: int, *, what: str, cause: tuple[str, ...]) -> Refused | None:
     """Reserve *need* bytes for tasks or schedules, or return a refusal.
 
-    *what* is the beginning of the refusal's message.
+    *what* is the beginning of the refusal's message, and *cause* that of `Refused.cause`.
     """
     most = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
@@ -55,6 +55,7 @@ def claim_bytes(state: State, need: int, *, what: str) -> Refused | None:
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {max(0, left):,} are left of the {most:,} that "
         f"all tasks may take (memory_bytes_max): {_advice(state, unended)}",
+        (*cause, need, max(0, left), most),
     )
 
 

@@ -77,6 +77,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             Refusal.UPGRADE_PENDING,
             f"the cluster uses version {state.machine_version} of its rules; actions on tasks that "
             f"match a filter need version {FILTERS_FROM}",
+            ("early_filter", state.machine_version),
         )
     wanted = command.filter
     action = filtered_actions.ACTIONS[command.action]
@@ -110,11 +111,13 @@ def _start(state: State, operation: Operation) -> Started | Refused:
         return Refused(
             Refusal.OPERATION_CONFLICT,
             f"operation {known.id} is known as another {known.kind}: use another id",
+            ("operation_conflict", known.id, known.kind),
         )
     if len(state.operations.open) >= OPEN_MAX:
         return Refused(
             Refusal.OPERATIONS_FULL,
             f"{OPEN_MAX} operations are not finished yet, which is the limit: try again later",
+            ("operations_full", OPEN_MAX),
         )
     operation.by = state.actor
     state.operations.add(operation)

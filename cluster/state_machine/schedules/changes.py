@@ -37,6 +37,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             Refusal.UPGRADE_PENDING,
             f"the cluster uses version {state.machine_version} of its rules; schedules need "
             f"version {SCHEDULES_FROM}",
+            ("early_schedule", state.machine_version),
         )
     schedules = state.schedules
     definition = command.definition
@@ -47,6 +48,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         return Refused(
             Refusal.SCHEDULES_FULL,
             f"a cluster can have at most {SCHEDULES_MAX} schedules: delete one first",
+            ("schedules_full", SCHEDULES_MAX),
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     schedule = known or Schedule(command.namespace, command.name, definition, 0, now_ms)
@@ -55,7 +57,12 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         size -= sizes.definition_bytes(known.definition)
     else:
         size += sizes.SCHEDULE_BYTES
-    refused = quota.claim_bytes(state, size, what=f"schedule {command.name} needs")
+    refused = quota.claim_bytes(
+        state,
+        size,
+        what=f"schedule {command.name} needs",
+        cause=("no_memory_for_schedule", command.name),
+    )
     if refused is not None:
         return refused
 
@@ -135,4 +142,6 @@ def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused
 
 
 def _unknown(name: str) -> Refused:
-    return Refused(Refusal.SCHEDULE_UNKNOWN, f"there is no schedule {name}")
+    return Refused(
+        Refusal.SCHEDULE_UNKNOWN, f"there is no schedule {name}", ("schedule_unknown", name)
+    )

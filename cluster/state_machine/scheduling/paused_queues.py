@@ -22,7 +22,9 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
         return PauseChanged(queue.name, is_paused=True, is_duplicate=True)
     if space.queues.paused >= PAUSED_MAX:
         return Refused(
-            Refusal.QUEUES_FULL, f"{PAUSED_MAX} queues are paused, which is the limit: resume some"
+            Refusal.QUEUES_FULL,
+            f"{PAUSED_MAX} queues are paused, which is the limit: resume some",
+            ("paused_full", PAUSED_MAX),
         )
 
     queue = space.queues.open(command.queue)

@@ -290,6 +290,7 @@ def _session(state: State, namespace: str, worker_id: str) -> Worker | Refused:
         return Refused(
             Refusal.WORKER_UNKNOWN,
             f"worker {worker_id} is not known: never registered, or gone for long; register it",
+            ("worker_unknown", worker_id),
         )
     return _lost(worker) if worker.status is WorkerStatus.LOST else worker
 
@@ -298,6 +299,7 @@ def _lost(worker: Worker) -> Refused:
     return Refused(
         Refusal.WORKER_LOST,
         f"worker {worker.id} was lost: its session has ended; register anew, under another id",
+        ("worker_lost", worker.id),
     )
 
 

@@ -21,7 +21,9 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
         return Accepted(task.id, task.status, is_duplicate=True)
     if task.status.is_final:
         return Refused(
-            Refusal.NOT_CANCELLABLE, f"task {task.id} is {task.status}: it has ended already"
+            Refusal.NOT_CANCELLABLE,
+            f"task {task.id} is {task.status}: it has ended already",
+            ("not_cancellable", task.id, task.status),
         )
 
     if task.status is not TaskStatus.PROCESSING:
@@ -45,6 +47,7 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return Refused(
             Refusal.NOT_RETRYABLE,
             f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried",
+            ("not_retryable", task.id, task.status),
         )
 
     begin_anew(state, task)
@@ -60,6 +63,7 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
         return Refused(
             Refusal.NOT_REMOVABLE,
             f"task {task.id} is {task.status}: only a dead letter is removed",
+            ("not_removable", task.id, task.status),
         )
 
     transitions.delete(state, task)

@@ -238,15 +238,18 @@ def lost(task: Task, token: int) -> Refused:
     newest = task.run.lease_token if task.run else None
     if newest is None or token > newest:
         detail = f"lease {token} on task {task.id} was never given"
-    elif token < newest:
+        return Refused(Refusal.LEASE_LOST, detail, ("lease_unknown", token, task.id))
+    if token < newest:
         detail = f"lease {token} on task {task.id} was superseded by lease {newest}"
-    else:
-        detail = f"lease {token} on task {task.id} has ended: the task is {task.status}"
-    return Refused(Refusal.LEASE_LOST, detail)
+        return Refused(Refusal.LEASE_LOST, detail, ("lease_superseded", token, task.id, newest))
+    detail = f"lease {token} on task {task.id} has ended: the task is {task.status}"
+    return Refused(Refusal.LEASE_LOST, detail, ("lease_ended", token, task.id, task.status))
 
 
 def unknown(task_id: str) -> Refused:
     """Build the `Refused` reply for a task that does not exist."""
     return Refused(
-        Refusal.TASK_UNKNOWN, f"task {task_id} is not known: never submitted, or removed since"
+        Refusal.TASK_UNKNOWN,
+        f"task {task_id} is not known: never submitted, or removed since",
+        ("task_unknown", task_id),
     )

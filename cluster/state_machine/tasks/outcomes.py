@@ -267,6 +267,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
             Refusal.CLUSTER_FULL,
             f"task {task.id}: no room for {len(command.progress):,} bytes of progress; "
             f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)",
+            ("no_memory_for_progress", task.id, len(command.progress), state.memory_bytes_max),
         )
     state.bytes_used += grown
     run.progress = command.progress
@@ -280,6 +281,7 @@ def _too_large(what: str, task_id: str, size: int) -> Refused:
     return Refused(
         Refusal.TOO_LARGE,
         f"the {what} of task {task_id} has {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}",
+        ("too_large", what, task_id, size, PAYLOAD_BYTES_MAX),
     )
 
 

@@ -192,6 +192,7 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
                 Refusal.QUEUE_FULL,
                 f"{queue.waiting:,} tasks wait in the queue {queue.name}, and its max_length is "
                 f"{length_max:,}: try again when some of them have started",
+                ("queue_full", queue.waiting, queue.name, length_max),
             )
     return None
 
@@ -221,13 +222,18 @@ def _id_conflict(new: NewTask, known: Task | NewTask, visible: Patterns) -> Refu
         return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
     if _is_same(new, known):
         return None
-    return Refused(Refusal.ID_CONFLICT, f"task {new.id} is known with another body: use another id")
+    return Refused(
+        Refusal.ID_CONFLICT,
+        f"task {new.id} is known with another body: use another id",
+        ("id_conflict", new.id),
+    )
 
 
 def _key_conflict(key: str) -> Refused:
     return Refused(
         Refusal.IDEMPOTENCY_CONFLICT,
         f"the idempotency key {key!r} stands for another body: use another key",
+        ("key_conflict", key),
     )
 
 
@@ -238,6 +244,7 @@ def _keys_full(state: State) -> Refused:
     return Refused(
         Refusal.IDEMPOTENCY_FULL,
         f"{KEYS_MAX} idempotency keys are remembered, which is the limit: {advice}",
+        ("keys_full", KEYS_MAX),
     )
 
 

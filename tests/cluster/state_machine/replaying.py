@@ -31,21 +31,19 @@ def step(machine: StateMachine, raw: bytes, index: int) -> Applied:
         cluster_time_ms=entry.cluster_time_ms,
         wall_time_ms=entry.wall_time_ms,
     )
-    machine.seal(raw, codec.pack_outcome(applied.replies, applied.events))
+    machine.seal(raw, codec.pack_outcome(machine, applied))
     return applied
 
 
-def outcome(machine: StateMachine, raw: bytes, index: int) -> tuple[bytes, bytes, Deadline]:
-    """The packed result of an entry, and the next deadline."""
-    applied = step(machine, raw, index)
-    packed = codec.pack_outcome(applied.replies, applied.events)
-    return packed, machine.state_hash, machine.next_deadline()
+def outcome(machine: StateMachine, raw: bytes, index: int) -> tuple[Applied, bytes, Deadline]:
+    """The replies and events of an entry, the hash, and the next deadline."""
+    return step(machine, raw, index), machine.state_hash, machine.next_deadline()
 
 
 def replay(log: Iterable[bytes]) -> dict[str, Any]:
     """Replay a whole log: its running hash, its snapshots on the way, and the counts of events."""
     machine = StateMachine()
-    dumps = blake2b()
+    dumps, outcomes = blake2b(), blake2b()
     ops: dict[str, int] = {}
     kinds: dict[str, int] = {}
     evicted = 0
@@ -53,7 +51,9 @@ def replay(log: Iterable[bytes]) -> dict[str, Any]:
         for group in codec.unpack_entry(raw).groups:
             for command in group.commands:
                 ops[command.op] = ops.get(command.op, 0) + 1
-        for event in step(machine, raw, index).events:
+        applied = step(machine, raw, index)
+        outcomes.update(repr(applied).encode())  # The state's hash leaves out most of a reply.
+        for event in applied.events:
             kinds[str(event.kind)] = kinds.get(str(event.kind), 0) + 1
             evicted += event.error == "evicted"
         if index % DUMPED_EVERY == 0:
@@ -62,6 +62,7 @@ def replay(log: Iterable[bytes]) -> dict[str, Any]:
     return {
         "state_hash": machine.state_hash.hex(),
         "dumps": dumps.hexdigest(),
+        "outcomes": outcomes.hexdigest(),
         "ops": ops,
         "kinds": kinds,
         "evicted": evicted,
