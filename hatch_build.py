@@ -25,7 +25,7 @@ COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this versi
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "sharded_dict",
-    "sorted_records", "state", "versions",
+    "sorted_records", "state", "timers", "versions",
     "flow_control.savings", "flow_control.usage",
     "memory.quota",
     "operations.bulk_operations", "operations.records",
@@ -35,8 +35,9 @@ STATE_MACHINE = (
     "records.task_index", "records.type_options", "records.unique_tasks", "records.worker_groups",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.scheduler", "scheduling.workers",
-    "tasks.backoff", "tasks.cancel_and_retry", "tasks.duplicates", "tasks.leases", "tasks.outcomes",
-    "tasks.overruns", "tasks.submissions", "tasks.suspects", "tasks.timers", "tasks.transitions",
+    "tasks.backoff", "tasks.cancel_and_retry", "tasks.deadlines", "tasks.duplicates",
+    "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
+    "tasks.suspects", "tasks.transitions",
 )  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.

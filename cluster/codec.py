@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.new_task import (
     Idempotency,
     Kind,
     NewTask,
+    TypeOptions,
     values_of_extras,
     values_of_kind,
 )
@@ -260,7 +261,7 @@ def _submit_each(tasks: tuple[Any, ...], visible: tuple[str, ...] | None = None)
 def _set_type_options(
     types: tuple[str, ...], rows: tuple[Any, ...], namespace: str
 ) -> SetTypeOptions:
-    options = tuple([reader.type_options_of(row) for row in rows])
+    options = tuple([TypeOptions.of_plain(row) for row in rows])
     return SetTypeOptions(types, options, namespace)
 
 

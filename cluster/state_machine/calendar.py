@@ -38,11 +38,11 @@ def set_offset(state: State, command: SetCalendar) -> Noted:
     """Set the calendar offset: the time on the nodes' system clocks minus wall time."""
     if command.offset_ms == state.calendar_offset_ms:
         return Noted(is_news=False)
-    has_set_backs = state.machine_version >= SET_BACKS_FROM
-    if has_set_backs:
-        _update_set_backs(state, command)
+    undone = _update_set_backs(state, command) if state.machine_version >= SET_BACKS_FROM else []
     state.calendar_offset_ms = command.offset_ms
-    state.schedules.calendar_set_back(date_ms(state, state.now.wall_ms), is_sorted=has_set_backs)
+    for part in state.parts:
+        if part.calendar_changed is not None:
+            part.calendar_changed(state, undone)
     return Noted(is_news=True)
 
 
@@ -54,19 +54,20 @@ def set_backs(state: State) -> list[SetBack]:
     return [SetBack(*each) for each in state.set_backs]
 
 
-def _update_set_backs(state: State, command: SetCalendar) -> None:
+def _update_set_backs(state: State, command: SetCalendar) -> list[tuple[int, int]]:
+    """Remember a jump back. Return the jumps that are undone: see `Part.calendar_changed`."""
     before_ms, now_ms = state.calendar_offset_ms, state.now.wall_ms + command.offset_ms
     known = set_backs(state)
     if command.offset_ms < before_ms:
         known.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))
-    kept = []
+    kept, undone = [], []
     for each in known:
         if each.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
             kept.append((each.offset_ms, each.date_ms, each.hides_outage))
         else:
-            size_ms = each.offset_ms - before_ms
-            state.schedules.calendar_restored(min(each.date_ms, now_ms), set_back_ms=size_ms)
+            undone.append((min(each.date_ms, now_ms), each.offset_ms - before_ms))
     state.set_backs = tuple(kept[-SET_BACKS_MAX:])
+    return undone
 
 
 @overload

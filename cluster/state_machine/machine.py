@@ -31,9 +31,11 @@ from quorate.cluster.state_machine import (
     queries,
     queue_commands,
     searches,
+    timers,
     versions,
     views,
 )
+from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.commands import Command, NoteChange, Noted, Signed, Tick, Ticked
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes as flow_changes
@@ -48,9 +50,10 @@ from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.schedules import queries as schedule_queries
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling import paused_queues, scheduler, workers
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, outcomes, submissions, timers
+from quorate.cluster.state_machine.tasks import cancel_and_retry, outcomes, submissions
 
 A = TypeVar("A")
 
@@ -86,7 +89,7 @@ class StateMachine:
         *lease_ms* and *heartbeat_ms* apply until a `BeginTerm` command replaces them, so all nodes
         must pass the same values.
         """
-        self.state = State(lease_ms=lease_ms, heartbeat_ms=heartbeat_ms)
+        self.state = State(PARTS, lease_ms=lease_ms, heartbeat_ms=heartbeat_ms)
         self.state_hash = bytes(HASH_BYTES)
 
     @property
@@ -148,7 +151,7 @@ class StateMachine:
     @property
     def unplanned_schedules(self) -> int:
         """How many schedules are waiting for the leader to compute their next run times."""
-        return len(self.state.schedules.unplanned)
+        return len(self.state.of(Schedules).unplanned)
 
     @property
     def calendar_offset_ms(self) -> int:

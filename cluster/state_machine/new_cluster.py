@@ -6,8 +6,6 @@ use any log position or lease token that the old one may have used since then.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Moment
 
@@ -22,15 +20,12 @@ LEASES_PER_MS = 1_000
 
 
 def leap(machine: StateMachine, *, log_index: int, wall_ms: int) -> None:
-    """Jump to log indexes and lease tokens that no cluster can have used before *wall_ms*.
-
-    This deletes the event history. A client that asks for the events after an old position is told
-    that they are no longer stored.
-    """
+    """Jump to log indexes and lease tokens that no cluster can have used before *wall_ms*."""
     state = machine.state
     now = state.now
     index = max(log_index + LEAP, wall_ms * ENTRIES_PER_MS)
     state.now = Moment(index, now.term, now.cluster_ms, now.wall_ms)
     state.newest_token = max(state.newest_token + LEAP, wall_ms * LEASES_PER_MS)
-    state.ring = Ring()
-    state.ring.dropped = Position(index, 0)
+    for part in state.parts:
+        if part.new_cluster is not None:
+            part.new_cluster(state)

@@ -135,6 +135,14 @@ class TypeOptions(NamedTuple):
     meta: tuple[tuple[str, str], ...] | None = None
     limits: tuple[tuple[str, int], ...] | None = None
 
+    @classmethod
+    def of_plain(cls, values: tuple[Any, ...]) -> TypeOptions:
+        """Build the options from unpacked *values*."""
+        options = cls(*values)
+        if options.backoff is None:
+            return options
+        return options._replace(backoff=Backoff(*options.backoff))
+
 
 class UniqueAmong(StrEnum):
     """Which earlier tasks a unique task is compared with."""

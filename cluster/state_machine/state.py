@@ -1,22 +1,23 @@
 """The whole replicated state: plain data, and the methods that record events.
 
 The logic that changes the state is in other modules. Data derived from tasks and workers
-(sub-queues, worker groups, timers, counters, the listing) is kept here too. `invariants.py`
-specifies what the derived data must contain.
+(sub-queues, worker groups, timers, counters, the listing) is kept here too. The invariants
+specify what the derived data must contain. Features keep their records apart: see `State.of`.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterator
 from operator import attrgetter
-from typing import Final
+from typing import Final, TypeVar
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event
 from quorate.cluster.state_machine.model import Moment, SharedKind, Task, Worker, by_turn
 from quorate.cluster.state_machine.new_task import Kind
-from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.dead_letters import DeadLetters
 from quorate.cluster.state_machine.records.durations import DurationsByType
@@ -29,9 +30,10 @@ from quorate.cluster.state_machine.records.task_index import Listing
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
-from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.sharded_dict import Table
 from quorate.cluster.state_machine.sorted_records import Ordered
+
+R = TypeVar("R")
 
 
 class Kinds:
@@ -86,17 +88,6 @@ class Space:
         "tasks",
         "workers",
     )
-    __deletable__ = (
-        "dead",
-        "durations",
-        "listing",
-        "queues",
-        "rested",
-        "roster",
-        "tally",
-        "tasks",
-        "workers",
-    )
 
     def __init__(self) -> None:
         self.tasks: Table[Task] = Table()
@@ -115,6 +106,8 @@ class State:
     """Tables, timers, counters and clocks. Times are milliseconds."""
 
     __slots__ = (
+        "_on_ended",
+        "_on_opened",
         "actor",
         "bytes_ended",
         "bytes_used",
@@ -135,10 +128,10 @@ class State:
         "newest_place",
         "newest_token",
         "now",
-        "operations",
+        "parts",
         "ready",
+        "records",
         "ring",
-        "schedules",
         "sessions",
         "set_backs",
         "spaces",
@@ -149,30 +142,11 @@ class State:
         "unique_tasks",
         "units_left",
     )
-    # `memory/freeing.py` deletes these attributes. In a class compiled by mypyc, only the
-    # attributes listed here can be deleted.
-    __deletable__ = (
-        "groups",
-        "dated",
-        "events",
-        "flow",
-        "keys",
-        "kinds",
-        "lost",
-        "now",
-        "operations",
-        "ready",
-        "ring",
-        "schedules",
-        "sessions",
-        "spaces",
-        "timeouts",
-        "timers",
-        "type_options",
-        "unique_tasks",
-    )
 
-    def __init__(self, *, lease_ms: int, heartbeat_ms: int) -> None:
+    def __init__(self, parts: Parts, *, lease_ms: int, heartbeat_ms: int) -> None:
+        self.parts = parts
+        self.records = parts.new_records()
+        self._on_opened, self._on_ended = parts.task_opened, parts.task_ended
         self.lease_ms = lease_ms
         self.heartbeat_ms = heartbeat_ms
         self.memory_bytes_max = UNBOUNDED_BYTES
@@ -212,11 +186,14 @@ class State:
         self.timeouts: Ordered[Task] = Ordered(by_timeout)  # Running tasks that may time out.
         self.timers: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in wall time.
         self.dated: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in calendar time.
-        self.operations = Operations()
         self.keys = Keys()
         self.type_options = OptionsByType()
-        self.schedules = Schedules()
         self.unique_tasks = UniqueTasks()
+
+    def of(self, records: type[R]) -> R:
+        """The records of the part that has declared this class."""
+        found: R = self.records[records]
+        return found
 
     def space(self, namespace: str) -> Space:
         """The namespace's data. An unknown namespace gets a temporary empty record."""
@@ -241,17 +218,27 @@ class State:
         space = self.spaces.get(namespace)
         return None if space is None else space.tasks.get(task_id)
 
+    def all_tasks(self) -> Iterator[Task]:
+        """All tasks. Their order differs between nodes, so use this only to check invariants."""
+        for space in self.spaces.values():
+            yield from space.tasks.values()
+
+    def all_workers(self) -> Iterator[Worker]:
+        """All workers, including the lost ones."""
+        for space in self.spaces.values():
+            yield from space.workers.values()
+
     def task_opened(self, task: Task) -> None:
-        """Update the records of schedules and unique tasks after a submission or a retry."""
-        if task.kind.schedule is not None:
-            self.schedules.task_opened(task)
+        """Tell the parts that a task was submitted or is retried."""
+        for opened in self._on_opened:
+            opened(self, task)
         if task.extras is not None and task.extras.unique is not None:
             self.unique_tasks.opened(task, task.extras.unique)
 
     def task_ended(self, task: Task) -> None:
-        """Update the records of schedules and unique tasks after a task ended or was removed."""
-        if task.kind.schedule is not None:
-            self.schedules.task_ended(task)
+        """Tell the parts that a task has ended, or was removed before its end."""
+        for ended in self._on_ended:
+            ended(self, task)
         if task.extras is not None and task.extras.unique is not None:
             self.unique_tasks.ended(task, task.extras.unique)
 

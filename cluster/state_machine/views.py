@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.model import (
     Worker,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.operations.records import Operation
+from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import (
     Count,
@@ -230,7 +230,7 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
 
 def get_operation(state: State, query: GetOperation) -> OperationView | None:
     """The operation, if it exists."""
-    operation = state.operations.find(query.namespace, query.operation_id)
+    operation = state.of(Operations).find(query.namespace, query.operation_id)
     return None if operation is None else _operation(operation)
 
 

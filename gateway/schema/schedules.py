@@ -9,11 +9,11 @@ from typing import NamedTuple
 from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.records.sizes import definition_bytes
 from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.queries import ScheduleView
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway.schema import field_types, submissions, timestamps
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.fields import Field, Members, Shape

@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Definition,
     Overlap,
+    Schedules,
     Timing,
 )
 from tests.cluster.conftest import MakeCluster
@@ -73,7 +74,7 @@ async def test_a_new_leader_corrects_moments_by_its_time_zone_data(cluster: Make
         zone = "UTC" if name == "utc" else "Europe/Berlin"
         await create(leader, name, Timing(("0 9 * * *",), None, zone))
     right = (await planned(leader, "daily")).moments
-    schedule = leader.machine.state.schedules.by_key["default", "daily"]
+    schedule = leader.machine.state.of(Schedules).by_key["default", "daily"]
     wrong = tuple(moment + HOUR_MS for moment in right)
     plan = Plan(*schedule.key, schedule.number, schedule.after_ms, wrong, is_last_known=False)
     await leader.propose(PlanSchedules((plan,)))

@@ -6,14 +6,19 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
+from quorate.chaos.simulation.bugs.patching import (
+    constant,
+    planted,
+    replace,
+    replace_command,
+    skip_sections,
+)
 from quorate.cluster.state_machine.commands import Noted, SetKeyRetention
 from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.shares import Tenant
-from quorate.cluster.state_machine.snapshot import flow_control
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, overruns, transitions
 
 PROFILE = "limited"
@@ -115,4 +120,4 @@ def _keys_kept_too_long(stack: ExitStack) -> None:
 
 @planted("limits-lost-in-snapshots", removes="a snapshot holds the limits", profile=PROFILE)
 def _limits_lost_in_snapshots(stack: ExitStack) -> None:
-    replace(stack, flow_control, "load_limits", constant(None))
+    skip_sections(stack, "limits")

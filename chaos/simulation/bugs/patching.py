@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.compiled import INTERPRETED, is_compiled
 from quorate.cluster.state_machine import machine
+from quorate.cluster.state_machine.all_parts import PARTS
+from quorate.cluster.state_machine.snapshot.reader import Loader
 
 Patch = Callable[[ExitStack], None]
 
@@ -65,6 +67,20 @@ def replace_command(stack: ExitStack, kind: type[Any], make: Callable[[Any], Any
     table = dict(machine._COMMANDS)
     table[kind] = make(table[kind])
     replace(stack, machine, "_COMMANDS", lambda _original: table)
+
+
+def skip_sections(stack: ExitStack, name: str) -> None:
+    """Make nodes ignore the sections with this *name* when they load a snapshot."""
+    assert any(each.name == name for each in PARTS.sections), f"no section is named {name}"
+
+    def make(original: Any) -> Any:
+        def take_in(self: Loader, number: int, found: str, *content: Any) -> None:
+            if found != name:
+                original(self, number, found, *content)
+
+        return take_in
+
+    replace(stack, Loader, "_take_in", make)
 
 
 def constant(value: Any) -> Callable[[Any], Any]:

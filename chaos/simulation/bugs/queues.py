@@ -7,7 +7,13 @@ from contextlib import ExitStack
 from types import MappingProxyType
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
+from quorate.chaos.simulation.bugs.patching import (
+    constant,
+    planted,
+    replace,
+    replace_command,
+    skip_sections,
+)
 from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.model import Task, TaskStatus, Worker
@@ -18,7 +24,6 @@ from quorate.cluster.state_machine.records import ready_tasks, type_options
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.worker_groups import by_seat
 from quorate.cluster.state_machine.scheduling import scheduler
-from quorate.cluster.state_machine.snapshot import reader
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, submissions
 
@@ -107,7 +112,7 @@ def _keys_not_remembered(stack: ExitStack) -> None:
 
 @planted("keys-lost-in-snapshots", removes="a snapshot holds the idempotency keys", profile=PROFILE)
 def _keys_lost_in_snapshots(stack: ExitStack) -> None:
-    replace(stack, reader.Loader, "_keys", constant(None))
+    skip_sections(stack, "keys")
 
 
 @planted(
@@ -141,7 +146,7 @@ def _options_over_what_was_given(stack: ExitStack) -> None:
     "options-lost-in-snapshots", removes="a snapshot holds the options of types", profile=PROFILE
 )
 def _options_lost_in_snapshots(stack: ExitStack) -> None:
-    replace(stack, reader.Loader, "_type_options", constant(None))
+    skip_sections(stack, "type_options")
 
 
 @planted(

@@ -8,13 +8,12 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.schedules import due_moments, records
 from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
-from quorate.cluster.state_machine.snapshot import reader
 from quorate.cluster.state_machine.state import State
 
 PROFILE = "scheduled"
@@ -101,7 +100,7 @@ def _schedules_unplanned(stack: ExitStack) -> None:
 
 @planted("schedules-lost-in-snapshots", removes="a snapshot holds the schedules", profile=PROFILE)
 def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
-    replace(stack, reader.Loader, "_schedules", constant(None))
+    skip_sections(stack, "schedules")
 
 
 @planted(

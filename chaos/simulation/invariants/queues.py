@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus, Worker
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
     PauseChanged,
@@ -236,7 +236,7 @@ class Promises:
 
     def _finished(self, index: int) -> Iterator[Finding]:
         """Check that each finished bulk operation has changed every task that it selected."""
-        operations = self._machine.state.operations
+        operations = self._machine.state.of(Operations)
         for id_, begun in list(self._begun.items()):
             known = operations.find(DEFAULT_NAMESPACE, id_)
             if known is not None and known.finished_ms is None:

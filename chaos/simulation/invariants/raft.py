@@ -28,6 +28,7 @@ from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
+from quorate.cluster.state_machine.operations.records import Operations
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -358,7 +359,7 @@ class Judge:
             for name, is_suspended in machine.worker_nodes.items():
                 if is_suspended and name in names:
                     return f"{node.name} considers {name} silent"
-            for operation in machine.state.operations.open.values():
+            for operation in machine.state.of(Operations).open.values():
                 return f"{node.name} has not finished {operation.id}"
         return None
 

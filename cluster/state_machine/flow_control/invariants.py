@@ -1,4 +1,4 @@
-"""The invariants of flow control, for `state_machine/invariants.py`."""
+"""The invariants of flow control, each checked by a full scan. For tests only."""
 
 from __future__ import annotations
 
@@ -10,12 +10,6 @@ from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
-from quorate.cluster.state_machine.records.unique_tasks import (
-    Submission,
-    UniqueKey,
-    scope_of,
-    unique_key,
-)
 from quorate.cluster.state_machine.state import State
 
 
@@ -33,10 +27,8 @@ def check(state: State) -> Iterator[str]:
         if due:
             yield f"{namespace}: no queue contains the keys {sorted(due)}"
     yield from _gates(state)
-    yield from _overruns(state)
     yield from _waiters(state)
     yield from _tenants(state)
-    yield from _unique(state)
 
 
 def _takes_part(task: Task) -> bool:
@@ -84,22 +76,6 @@ def _gates(state: State) -> Iterator[str]:
     timed = [gate for gate in gates if gate.timer is not None]
     if sorted(timed, key=by_timer) != list(state.flow.timers):
         yield "the timers of gates do not match the gates"
-
-
-def _overruns(state: State) -> Iterator[str]:
-    """Queues and schedules know their overruns, and each overrun has a worker with a session."""
-    overruns = list(state.flow.overruns.by_deadline)
-    for queue in (queue for space in state.spaces.values() for queue in space.queues):
-        own = [each for each in overruns if each.kind.home is queue]
-        locked = {each.key: each.task_id for each in own if each.key is not None}
-        retries = {each.task_id: None for each in own if each.holds_retry}
-        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
-            yield f"queue {queue.name} does not match its overruns"
-    kinds = [each.kind for each in overruns if each.kind.schedule is not None]
-    if Counter((kind.namespace, kind.schedule) for kind in kinds) != state.schedules.overruns:
-        yield "the schedules do not match their overruns"
-    if any(number not in state.sessions for number in state.flow.overruns.by_worker):
-        yield "a worker without a session has overruns"
 
 
 def _waiters(state: State) -> Iterator[str]:
@@ -151,21 +127,3 @@ def _tenants(state: State) -> Iterator[str]:
                     yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
             elif {name: each.heads for name, each in queue.tenants.by_name.items()} != places:
                 yield f"queue {queue.name}: its tenants do not match the waiting tasks"
-
-
-def _unique(state: State) -> Iterator[str]:
-    """The index of unfinished unique tasks matches the task table."""
-    expected: defaultdict[UniqueKey, dict[str, dict[str, Task]]] = defaultdict(dict)
-    for space in state.spaces.values():
-        for task in space.tasks.values():
-            unique = None if task.extras is None else task.extras.unique
-            if unique is not None and not task.status.is_final:
-                by_scope = expected[unique_key(task.kind, unique)]
-                by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
-    if state.unique_tasks.unfinished != expected:
-        yield "the index of unfinished unique tasks does not match the task table"
-    recent: defaultdict[UniqueKey, dict[str | None, Submission]] = defaultdict(dict)
-    for each in state.unique_tasks:
-        recent[each.key][each.scope] = each
-    if recent != state.unique_tasks.recent:
-        yield "the list of recent submissions does not match the table"

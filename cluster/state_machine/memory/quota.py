@@ -41,7 +41,7 @@ def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
 
 
 def claim_bytes(state: State, need: int, *, what: str, cause: tuple[str, ...]) -> Refused | None:
-    """Reserve *need* bytes for tasks or schedules, or return a refusal.
+    """Reserve *need* bytes for tasks or other records, or return a refusal.
 
     *what* is the beginning of the refusal's message, and *cause* that of `Refused.cause`.
     """
@@ -158,8 +158,7 @@ def count_out(state: State, task: Task) -> None:
 
 def bytes_ended(state: State) -> int:
     """The expected value of `state.bytes_ended`, from a full scan."""
-    tasks = [task for space in state.spaces.values() for task in space.tasks.values()]
-    return sum([sizes.task_bytes(task) for task in tasks if task.status.is_final])
+    return sum([sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final])
 
 
 def bytes_used(state: State) -> int:
@@ -168,16 +167,4 @@ def bytes_used(state: State) -> int:
     Events, operations and paused queues are not included. They have separate limits, which add up
     to a few MiB.
     """
-    tasks = [task for space in state.spaces.values() for task in space.tasks.values()]
-    workers = [worker for space in state.spaces.values() for worker in space.workers.values()]
-    moments = dict.fromkeys(task.created for task in tasks)
-    return (
-        sum(map(sizes.task_bytes, tasks))
-        + sum(map(sizes.worker_bytes, workers))
-        + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
-        + sizes.MOMENT_BYTES * len(moments)
-        + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
-        + sizes.KEY_BYTES * (len(state.keys) + len(state.unique_tasks))
-        + sum([sizes.type_options_bytes(options) for _, options in state.type_options.items()])
-        + sum(map(sizes.schedule_bytes, state.schedules))
-    )
+    return sum([part.bytes_used(state) for part in state.parts if part.bytes_used is not None])

@@ -13,7 +13,12 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.operations import filtered_actions
-from quorate.cluster.state_machine.operations.records import OPEN_MAX, Operation, OperationKind
+from quorate.cluster.state_machine.operations.records import (
+    OPEN_MAX,
+    Operation,
+    OperationKind,
+    Operations,
+)
 from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RetryDead, Started
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
@@ -104,7 +109,7 @@ def _start(state: State, operation: Operation) -> Started | Refused:
     Refused: OPERATION_CONFLICT when another operation has its id; OPERATIONS_FULL when too many
     operations are unfinished.
     """
-    known = state.operations.find(operation.namespace, operation.id)
+    known = state.of(Operations).find(operation.namespace, operation.id)
     if known is not None:
         if _meaning(known) == _meaning(operation):
             return Started(known.id, is_duplicate=True)
@@ -113,14 +118,14 @@ def _start(state: State, operation: Operation) -> Started | Refused:
             f"operation {known.id} is known as another {known.kind}: use another id",
             ("operation_conflict", known.id, known.kind),
         )
-    if len(state.operations.open) >= OPEN_MAX:
+    if len(state.of(Operations).open) >= OPEN_MAX:
         return Refused(
             Refusal.OPERATIONS_FULL,
             f"{OPEN_MAX} operations are not finished yet, which is the limit: try again later",
             ("operations_full", OPEN_MAX),
         )
     operation.by = state.actor
-    state.operations.add(operation)
+    state.of(Operations).add(operation)
     return Started(operation.id, is_duplicate=False)
 
 
@@ -128,11 +133,17 @@ def _meaning(operation: Operation) -> tuple[object, ...]:
     return operation.kind, operation.queue, operation.type, operation.filter
 
 
+def next_step_ms(state: State) -> int | None:
+    """The current cluster time, if an operation is unfinished."""
+    return state.now.cluster_ms if state.of(Operations).open else None
+
+
 def advance(state: State) -> bool:
     """Advance the oldest unfinished operation by one step. Return False if there is none."""
-    operation = state.operations.next_open()
-    if operation is None:
+    unfinished = state.of(Operations).open
+    if not unfinished:
         return False
+    operation = next(iter(unfinished.values()))
     state.actor = operation.by
     if operation.filter is not None:
         filtered_actions.advance(state, operation, operation.filter)
@@ -140,6 +151,18 @@ def advance(state: State) -> bool:
         _advance(state, operation)
     state.actor = None
     return True
+
+
+def next_removal_ms(state: State) -> int | None:
+    """The cluster time at which the next finished operation is forgotten."""
+    operations = state.of(Operations)
+    return operations.forget_ms() if operations.finished else None
+
+
+def remove_due(state: State) -> bool:
+    """Forget an operation that finished long ago."""
+    operations = state.of(Operations)
+    return bool(operations.finished) and operations.forget_due(state.now.cluster_ms)
 
 
 def _advance(state: State, operation: Operation) -> None:
@@ -157,7 +180,7 @@ def _advance(state: State, operation: Operation) -> None:
             return
         if looks == LOOKS_A_UNIT_MAX:
             return
-    state.operations.finish(operation, state.now.cluster_ms)
+    state.of(Operations).finish(operation, state.now.cluster_ms)
 
 
 class _Scan(NamedTuple):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Cancel
 from quorate.cluster.state_machine.model import PROCESSING, Task
-from quorate.cluster.state_machine.operations.records import Operation, OperationKind
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_and_retry, transitions
@@ -61,7 +61,7 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:
             break
     else:
-        state.operations.finish(operation, state.now.cluster_ms)
+        state.of(Operations).finish(operation, state.now.cluster_ms)
     for task in found:
         action.act(state, task)
     operation.done += len(found)

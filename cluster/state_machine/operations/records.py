@@ -84,10 +84,6 @@ class Operations:
         part = self.open if operation.finished_ms is None else self.finished
         part[operation.key] = operation
 
-    def next_open(self) -> Operation | None:
-        """The operation to advance next."""
-        return next(iter(self.open.values()), None)
-
     def finish(self, operation: Operation, now_ms: int) -> None:
         """Mark an operation as finished. If `finished` gets too long, drop its oldest entry."""
         del self.open[operation.key]

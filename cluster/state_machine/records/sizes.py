@@ -20,7 +20,6 @@ from quorate.cluster.state_machine.model import (
     Worker,
 )
 from quorate.cluster.state_machine.new_task import Extras, Kind, NewTask, TypeOptions
-from quorate.cluster.state_machine.schedules.records import Definition, Schedule
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
 TEXT_BYTES: Final = 56  # Overhead of a string.
@@ -36,7 +35,6 @@ UNSTARTED_BYTES: Final = 40  # Additional size of a task for each worker that co
 # Size of one stored exception. `blob_bytes` gives the size of its description.
 EXCEPTION_BYTES: Final = 180
 TYPE_OPTIONS_BYTES: Final = 700
-SCHEDULE_BYTES: Final = 2_000  # Size of a schedule, including its next run times.
 SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submitted.
 # Size of a `Moment` (the index and timestamps of a log entry). It is stored as long as any task
 # that the entry submitted.
@@ -148,13 +146,14 @@ def timeline_bytes(timeline: event_history.Packed) -> int:
 
 def kind_bytes(kind: Kind) -> int:
     """Size of a `Kind` record, which is counted once however many tasks share it."""
-    size = KIND_BYTES + _words_bytes(kind)
+    size = KIND_BYTES + words_bytes(kind)
     if kind.tenant is not None or kind.limits:
         size += LIMITED_BYTES + text_bytes(kind.tenant)
     return size
 
 
-def _words_bytes(kind: Kind) -> int:
+def words_bytes(kind: Kind) -> int:
+    """Size of the strings in a `Kind` record."""
     words = (kind.type, kind.content_type, kind.queue, kind.namespace, *kind.requires)
     return sum(map(text_bytes, words)) + pairs_bytes(kind.meta)
 
@@ -163,18 +162,6 @@ def type_options_bytes(options: TypeOptions) -> int:
     """Size of the default options of a task type."""
     words = (options.type, options.queue, *(options.requires or ()))
     return TYPE_OPTIONS_BYTES + sum(map(text_bytes, words)) + pairs_bytes(options.meta or ())
-
-
-def schedule_bytes(schedule: Schedule) -> int:
-    """Size of a schedule without its tasks."""
-    return SCHEDULE_BYTES + definition_bytes(schedule.definition) + text_bytes(schedule.note)
-
-
-def definition_bytes(definition: Definition) -> int:
-    """Size of a schedule's definition."""
-    size = _words_bytes(definition.kind) + blob_bytes(definition.payload)
-    size += sum(map(text_bytes, definition.timing.cron))
-    return size if definition.extras is None else size + extras_bytes(definition.extras)
 
 
 def worker_bytes(worker: Worker) -> int:

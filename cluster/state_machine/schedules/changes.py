@@ -19,7 +19,12 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
+from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule, Schedules
+from quorate.cluster.state_machine.schedules.sizes import (
+    SCHEDULE_BYTES,
+    definition_bytes,
+    schedule_bytes,
+)
 from quorate.cluster.state_machine.state import State
 
 SCHEDULES_FROM = 3  # The first state machine version with schedules.
@@ -39,7 +44,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             f"version {SCHEDULES_FROM}",
             ("early_schedule", state.machine_version),
         )
-    schedules = state.schedules
+    schedules = state.of(Schedules)
     definition = command.definition
     known = schedules.by_key.get((command.namespace, command.name))
     if known is not None and known.definition == definition:
@@ -52,11 +57,11 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         )
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     schedule = known or Schedule(command.namespace, command.name, definition, 0, now_ms)
-    size = sizes.definition_bytes(definition)
+    size = definition_bytes(definition)
     if known is not None:
-        size -= sizes.definition_bytes(known.definition)
+        size -= definition_bytes(known.definition)
     else:
-        size += sizes.SCHEDULE_BYTES
+        size += SCHEDULE_BYTES
     refused = quota.claim_bytes(
         state,
         size,
@@ -86,18 +91,18 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
 
 def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
     """Delete a schedule. Its tasks are kept."""
-    schedule = state.schedules.by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
         return _unknown(command.name)
-    state.bytes_used -= sizes.schedule_bytes(schedule)
-    state.schedules.remove(schedule)
+    state.bytes_used -= schedule_bytes(schedule)
+    state.of(Schedules).remove(schedule)
     due_moments.happened(state, "schedule_deleted", schedule)
     return ScheduleChanged(schedule.name)
 
 
 def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     """Pause a schedule, or replace the note of a paused one."""
-    schedule = state.schedules.by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
         return _unknown(command.name)
     if schedule.is_paused and schedule.note == command.note:
@@ -109,7 +114,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
 
 def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     """Continue a paused schedule."""
-    schedule = state.schedules.by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
         return _unknown(command.name)
     if not schedule.is_paused:
@@ -125,7 +130,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     Refused: ID_CONFLICT when another task has the id; CLUSTER_FULL when the task would exceed the
     memory quota.
     """
-    schedule = state.schedules.by_key.get((command.namespace, command.name))
+    schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
         return _unknown(command.name)
     task = state.task(command.namespace, command.task_id)
@@ -138,7 +143,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
 def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused: bool) -> None:
     state.bytes_used += sizes.text_bytes(note) - sizes.text_bytes(schedule.note)
     schedule.note = note
-    state.schedules.set_paused(schedule, is_paused=is_paused)
+    state.of(Schedules).set_paused(schedule, is_paused=is_paused)
 
 
 def _unknown(name: str) -> Refused:

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Overlap,
     Schedule,
+    Schedules,
     by_timer,
     task_id_of,
 )
@@ -52,7 +53,7 @@ def plan(state: State, command: PlanSchedules) -> Noted:
     """Store the occurrences that the leader computed, except for schedules that changed since."""
     is_news = False
     for each in command.plans:
-        schedule = state.schedules.by_key.get((each.namespace, each.name))
+        schedule = state.of(Schedules).by_key.get((each.namespace, each.name))
         if schedule is None or (schedule.number, schedule.after_ms) != (each.number, each.after_ms):
             continue
         _set_moments(state, schedule, each)
@@ -67,31 +68,33 @@ def _set_moments(state: State, schedule: Schedule, new: Plan) -> None:
     schedule.moments = new.moments
     schedule.is_last_known = new.is_last_known
     schedule.is_behind = False
-    state.schedules.refresh(schedule)
+    state.of(Schedules).refresh(schedule)
 
 
 def take_due(state: State) -> bool:
     """Process the earliest due schedule once. Return False if no schedule is due."""
-    schedule = state.schedules.timers.first
+    schedule = state.of(Schedules).timers.first
+    if schedule is None:
+        return False
     now_ms = calendar.date_ms(state, state.now.wall_ms)
-    if schedule is None or due_ms(by_timer(schedule)) > now_ms:
+    if due_ms(by_timer(schedule)) > now_ms:
         return False
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
     postponed_ms = schedule.postponed_ms
-    if postponed_ms is None or state.schedules.is_busy(schedule.key):
+    if postponed_ms is None or state.of(Schedules).is_busy(schedule.key):
         _take_next(state, schedule, now_ms)
     elif _submit(state, schedule, postponed_ms, now_ms):
         if postponed_ms == schedule.queued_ms:
             schedule.queued_ms = None
         else:
             schedule.backlog = schedule.backlog[1:]
-    state.schedules.refresh(schedule)
+    state.of(Schedules).refresh(schedule)
     return True
 
 
 def next_ms(state: State) -> int | None:
     """The wall time at which the next schedule is due."""
-    schedule = state.schedules.timers.first
+    schedule = state.of(Schedules).timers.first
     return None if schedule is None else due_ms(by_timer(schedule)) - state.calendar_offset_ms
 
 
@@ -151,11 +154,11 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
-    if overlap is Overlap.ALLOW or not state.schedules.is_busy(schedule.key):
+    if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.key):
         return _submit(state, schedule, moment_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         schedule.skipped += 1
-        state.schedules.skipped_ever += 1
+        state.of(Schedules).skipped_ever += 1
         happened(state, "schedule_skipped", schedule, "an earlier task has not ended")
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
@@ -167,7 +170,7 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
 def _cancel_open(state: State, schedule: Schedule) -> None:
     """Cancel the schedule's unfinished tasks, the oldest first."""
     tasks = state.space(schedule.namespace).tasks
-    open_ids = state.schedules.open_tasks.get(schedule.key, ())
+    open_ids = state.of(Schedules).open_tasks.get(schedule.key, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
         cancel_and_retry.cancel(state, Cancel(task_id, schedule.namespace))
 
@@ -198,7 +201,7 @@ def submit(
         schedule.last_ms = moment_ms
         schedule.last_task_id = task_id
         schedule.submitted += 1
-        state.schedules.submitted_ever += 1
+        state.of(Schedules).submitted_ever += 1
     return submitted
 
 
@@ -209,7 +212,7 @@ def _drop_moments(schedule: Schedule, count: int) -> None:
 
 def _miss(state: State, schedule: Schedule, count: int) -> None:
     schedule.missed += count
-    state.schedules.missed_ever += count
+    state.of(Schedules).missed_ever += count
     moments = "1 moment" if count == 1 else f"{count} moments"
     happened(state, "schedule_missed", schedule, f"{moments} passed during an outage or a pause")
 

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise
 
-from quorate.cluster.state_machine.schedules.records import Schedule, by_timer
+from quorate.cluster.state_machine.schedules.records import Schedule, Schedules, by_timer
 from quorate.cluster.state_machine.state import State
 
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
     yield from _open_tasks(state)
+    yield from _overruns(state)
     yield from _collections(state)
-    for key, schedule in state.schedules.by_key.items():
+    for key, schedule in state.of(Schedules).by_key.items():
         if key != schedule.key or schedule.definition.kind.schedule != schedule.name:
             yield f"schedule {schedule.name} is stored under the key {key}"
         yield from _moments(state, schedule)
@@ -26,14 +28,22 @@ def _open_tasks(state: State) -> Iterator[str]:
         for task in space.tasks.values():
             if task.kind.schedule is not None and not task.status.is_final:
                 expected.setdefault((namespace, task.kind.schedule), []).append(task.id)
-    there = {key: sorted(tasks) for key, tasks in state.schedules.open_tasks.items()}
+    there = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
     if there != {key: sorted(tasks) for key, tasks in expected.items()}:
         yield f"schedules.open_tasks is {there}, expected {expected}"
 
 
+def _overruns(state: State) -> Iterator[str]:
+    """`overruns` counts the runs of each schedule that have timed out but may go on."""
+    kinds = [each.kind for each in state.flow.overruns.by_deadline]
+    expected = Counter((kind.namespace, kind.schedule) for kind in kinds if kind.schedule)
+    if expected != state.of(Schedules).overruns:
+        yield "the schedules do not match their overruns"
+
+
 def _collections(state: State) -> Iterator[str]:
     """The timers, `unplanned` and the counters are consistent with the schedules."""
-    schedules = state.schedules
+    schedules = state.of(Schedules)
     for schedule in schedules:
         timer = schedules.timer_of(schedule)
         if schedule.timer != timer:
@@ -61,7 +71,7 @@ def _moments(state: State, schedule: Schedule) -> Iterator[str]:
     moments = (schedule.after_ms, *schedule.moments)
     if any(later <= earlier for earlier, later in pairwise(moments)):
         yield f"schedule {schedule.name} has its run times in the wrong order: {moments}"
-    for task_id in state.schedules.open_tasks.get(schedule.key, ()):
+    for task_id in state.of(Schedules).open_tasks.get(schedule.key, ()):
         task = state.spaces[schedule.namespace].tasks[task_id]
         if task.run_at_ms is None:
             yield f"task {task_id} of schedule {schedule.name} has no run_at_ms"

@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.schedules.records import (
     Definition,
     Schedule,
     ScheduleKey,
+    Schedules,
     Timing,
 )
 from quorate.cluster.state_machine.state import State
@@ -131,14 +132,14 @@ class ListZoned(Query[ZonedPage]):
 
 def get(state: State, query: GetSchedule) -> ScheduleView | None:
     """The schedule, if it exists."""
-    schedule = state.schedules.by_key.get((query.namespace, query.name))
+    schedule = state.of(Schedules).by_key.get((query.namespace, query.name))
     return None if schedule is None else _view(state, schedule)
 
 
 def list_page(state: State, query: ListSchedules) -> SchedulePage:
     """A page of the schedules. Its cursor is the name of the last schedule."""
     sees, queue_of = query.sees, state.type_options.queue_of
-    later = state.schedules.after((query.namespace, query.cursor or ""))
+    later = state.of(Schedules).after((query.namespace, query.cursor or ""))
     schedules, following = page_of(
         takewhile(lambda schedule: schedule.namespace == query.namespace, later),
         query.limit,
@@ -150,7 +151,7 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
 
 def count(state: State, _query: CountSchedules) -> ScheduleCounts:
     """The number of schedules and their occurrence counters."""
-    schedules = state.schedules
+    schedules = state.of(Schedules)
     return ScheduleCounts(
         len(schedules) - schedules.paused,
         schedules.paused,
@@ -162,18 +163,18 @@ def count(state: State, _query: CountSchedules) -> ScheduleCounts:
 
 def list_unplanned(state: State, query: ListUnplanned) -> tuple[Unplanned, ...]:
     """The schedules whose next occurrences the leader must compute."""
-    return tuple(map(_unplanned, islice(state.schedules.unplanned.values(), query.limit)))
+    return tuple(map(_unplanned, islice(state.of(Schedules).unplanned.values(), query.limit)))
 
 
 def list_zoned(state: State, query: ListZoned) -> ZonedPage:
     """A page of non-UTC schedules, which a new leader checks against its own time zone data."""
-    page = list(islice(state.schedules.after(query.cursor), query.limit))
+    page = list(islice(state.of(Schedules).after(query.cursor), query.limit))
     zoned = (
         _unplanned(schedule)
         for schedule in page
         if schedule.definition.timing.cron
         and schedule.definition.timing.timezone != "UTC"
-        and schedule.number not in state.schedules.unplanned
+        and schedule.number not in state.of(Schedules).unplanned
     )
     return ZonedPage(tuple(zoned), page[-1].key if len(page) == query.limit else None)
 

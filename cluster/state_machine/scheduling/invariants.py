@@ -1,4 +1,4 @@
-"""The invariants of waiting tasks and worker groups, for `state_machine/invariants.py`."""
+"""The invariants of waiting tasks and worker groups, checked by a full scan. For tests only."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import (
     PLACE_STEP,
-    Task,
     TaskStatus,
     Worker,
     WorkerStatus,
@@ -23,8 +22,10 @@ from quorate.cluster.state_machine.records.sub_queues import (
     by_order,
 )
 from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_seat
+from quorate.cluster.state_machine.scheduling import former_isolation, isolation
 from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import suspects
 
 
 def check(state: State) -> Iterator[str]:
@@ -34,6 +35,7 @@ def check(state: State) -> Iterator[str]:
     yield from _groups(state)
     yield from _nodes(state)
     yield from _matched(state)
+    yield from _suspects(state)
 
 
 def _pending(state: State) -> Iterator[str]:
@@ -42,7 +44,7 @@ def _pending(state: State) -> Iterator[str]:
     for partition in state.ready.partitions.values():
         for head in (*partition.places(), *partition.suspects.values()):
             waiting.update(task.number for task in head.tasks)
-    pending = [task for task in _all_tasks(state) if task.status is TaskStatus.PENDING]
+    pending = [task for task in state.all_tasks() if task.status is TaskStatus.PENDING]
     for task in pending:
         is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
         if waiting[task.number] != is_ready:
@@ -70,8 +72,8 @@ def _partitions(state: State) -> Iterator[str]:
         if sorted(ready, key=by_order) != list(partition.heads):
             yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
         yield from _sub_queues(partition)
-        for (type_, *_), suspects in partition.suspects.items():
-            yield from _tasks(partition, suspects, type_, is_apart=True)
+        for (type_, *_), apart in partition.suspects.items():
+            yield from _tasks(partition, apart, type_, is_apart=True)
     if sum(len(partitions) for partitions in state.ready.by_queue.values()) != len(
         state.ready.partitions
     ):
@@ -135,7 +137,7 @@ def _groups(state: State) -> Iterator[str]:
     """Each active worker is in the right group. The members with free slots are sorted by load."""
     members = Counter[Profile]()
     seated: defaultdict[Profile, list[Worker]] = defaultdict(list)
-    for worker in _all_workers(state):
+    for worker in state.all_workers():
         group = state.groups.of_worker.get(worker.number)
         if (group is not None) != (worker.status is WorkerStatus.ACTIVE):
             yield (
@@ -202,11 +204,27 @@ def _matched(state: State) -> Iterator[str]:
                 yield f"{name} waits, but worker {worker.id} has free slots"
 
 
-def _all_tasks(state: State) -> Iterator[Task]:
-    for space in state.spaces.values():
-        yield from space.tasks.values()
-
-
-def _all_workers(state: State) -> Iterator[Worker]:
-    for space in state.spaces.values():
-        yield from space.workers.values()
+def _suspects(state: State) -> Iterator[str]:
+    """A suspect waits only while no worker is free for it."""
+    for sub_queue in state.ready.suspects:
+        there = sub_queue.partition.suspects.values()
+        if sub_queue not in there or sub_queue.tasks.first is None:
+            yield (
+                f"the sub-queue for suspects of type {sub_queue.type} in {sub_queue.partition.key} "
+                "is empty or not indexed"
+            )
+        if (
+            state.units_left
+            and not sub_queue.partition.is_paused
+            and isolation.is_admitted(state, sub_queue)
+        ):
+            if state.machine_version >= suspects.HALVING_FROM:
+                free = isolation.free_worker(state, sub_queue)
+            else:
+                free = former_isolation.free_worker(state, isolation.groups_of(sub_queue))
+            if free is not None:
+                key = sub_queue.partition.key
+                yield (
+                    f"{key}: tasks of type {sub_queue.type} that may have crashed a worker are "
+                    f"waiting, but worker {free.id} is free"
+                )

@@ -39,21 +39,25 @@ from quorate.cluster.state_machine.commands import (
     Suspend,
     Ticked,
 )
-from quorate.cluster.state_machine.model import SLOTS_MAX, Run, Worker, WorkerStatus
+from quorate.cluster.state_machine.model import (
+    DELIVERIES_KILLED_MAX,
+    LOST,
+    SLOTS_MAX,
+    Task,
+    TaskStatus,
+    Worker,
+    WorkerStatus,
+)
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, overruns, suspects
+from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
-# The first state machine version in which a worker keeps every task for at least `lease_ms`.
-WHOLE_LEASES_FROM: Final = 3
 # The first state machine version in which heartbeats report blocked slots.
 BLOCKED_SLOTS_FROM: Final = 3
 # The first state machine version in which workers report their code version.
 CODE_VERSIONS_FROM: Final = 3
-# The first state machine version that counts the failed attempts of each worker.
-FAILURES_COUNTED_FROM: Final = 3
 AHEAD_FROM: Final = 3  # The first state machine version in which tasks are prefetched.
 LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in cluster time.
 LOST_REMEMBERED_MAX: Final = 1_000
@@ -114,7 +118,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             state.bytes_used -= sizes.ahead_bytes(worker)
             worker.ahead = command.ahead if command.is_standing else ()
             state.bytes_used += sizes.ahead_bytes(worker)
-        if command.slots > 0 and state.machine_version >= WHOLE_LEASES_FROM:
+        if command.slots > 0 and state.machine_version >= leases.WHOLE_LEASES_FROM:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
             # an offer after the worker has disconnected.
             leases.renew(state, worker)
@@ -209,10 +213,67 @@ def begin_term(state: State, command: BeginTerm) -> Ticked:
     return Ticked(0)
 
 
+def deadline_ms(state: State, worker: Worker) -> int:
+    """The cluster time at which the worker's session expires."""
+    return max(worker.deadline_ms, state.grace_until_ms)
+
+
+def next_expiry_ms(state: State) -> int | None:
+    """The cluster time at which `expire_due` has work."""
+    if not state.sessions:
+        return None
+    worker = next(iter(state.sessions.values()))
+    is_lost = worker.status is LOST  # The worker's leases must still be revoked.
+    return state.now.cluster_ms if is_lost else deadline_ms(state, worker)
+
+
+def expire_due(state: State) -> bool:
+    """Perform the next step in removing a worker whose session has expired.
+
+    The first step ends the session. Each further step revokes one lease. The last step moves the
+    worker to `state.lost`.
+    """
+    worker = next(iter(state.sessions.values()), None)
+    if worker is None:
+        return False
+    if worker.status is not LOST:
+        if deadline_ms(state, worker) > state.now.cluster_ms:
+            return False
+        if is_owed_time(state, worker):
+            wait_longer(state, worker)
+        else:
+            lose(state, worker)
+        return True
+
+    tasks = state.spaces[worker.namespace].tasks
+    # Prefetched tasks are not suspected of having crashed the worker.
+    if len(worker.leases) > worker.slots:
+        return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
+    elif worker.leases:
+        lose_delivery(state, tasks[next(iter(worker.leases.values()))])
+    else:
+        remember(state, worker)
+    return True
+
+
+def next_removal_ms(state: State) -> int | None:
+    """The cluster time at which the next lost worker is removed."""
+    return next(iter(state.lost.values())).deadline_ms if state.lost else None
+
+
+def remove_due(state: State) -> bool:
+    """Remove a worker that was lost long ago."""
+    worker = next(iter(state.lost.values())) if state.lost else None
+    if worker is None or worker.deadline_ms > state.now.cluster_ms:
+        return False
+    forget(state, worker)
+    return True
+
+
 def is_owed_time(state: State, worker: Worker) -> bool:
     """Whether an unresponsive worker got its newest task less than `lease_ms` ago."""
     task_id = next(reversed(worker.leases.values()), None)
-    if task_id is None or state.machine_version < WHOLE_LEASES_FROM:
+    if task_id is None or state.machine_version < leases.WHOLE_LEASES_FROM:
         return False
     run = state.spaces[worker.namespace].tasks[task_id].run
     assert run is not None, "a running task must have a Run record"
@@ -232,21 +293,8 @@ def wait_longer(state: State, worker: Worker) -> None:
     state.groups.seat(worker, worker.free_slots)
 
 
-def doubt(state: State, worker: Worker, run: Run) -> None:
-    """Mark a worker as silent if it has sent nothing since *run* was leased.
-
-    A silent worker gets no tasks until it sends something.
-    """
-    if state.machine_version < WHOLE_LEASES_FROM:
-        return
-    assert run.leased_at_ms is not None, "a task that ran must have a lease start time"
-    if worker.deadline_ms <= run.leased_at_ms + state.lease_ms:
-        worker.is_silent = True
-        state.groups.seat(worker, worker.free_slots)
-
-
 def lose(state: State, worker: Worker) -> None:
-    """End the session of an unresponsive worker. `timers.py` then revokes its leases one by one."""
+    """End an unresponsive worker's session. `expire_due` then revokes its leases one by one."""
     _retire(state, worker, WorkerStatus.LOST)
     overruns.end_all(state, worker)
     state.groups.suspects_of.pop(worker.number, None)
@@ -255,6 +303,40 @@ def lose(state: State, worker: Worker) -> None:
     elif state.machine_version >= suspects.SUSPECTS_FROM:
         former_isolation.charge(state, worker)
     state.happened_to_worker("worker_lost", worker)
+
+
+def lose_delivery(state: State, task: Task) -> None:
+    """End a lost worker's lease. Requeue the task at its old position, or make it a dead letter.
+
+    Losing a worker does not count as an attempt. But the task itself may be what crashes its
+    workers, so it becomes a dead letter after repeated losses (see `suspects.py`). The token
+    stays valid until the task is leased again.
+    """
+    run = transitions.run_of(state, task)
+    if state.machine_version >= suspects.HALVING_FROM:
+        suspects.lose_delivery(state, task, run)
+        return
+    if state.machine_version >= suspects.SUSPECTS_FROM:
+        former_isolation.lose_delivery(state, task, run)
+        return
+    run.killed += 1
+    if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
+        return_from_lost(state, task)
+        return
+    worker = leases.take_back(state, task)
+    error = f"its worker was lost {run.killed} times in a row"
+    transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=error)
+
+
+def return_from_lost(state: State, task: Task) -> None:
+    """Requeue a lost worker's task at its old position.
+
+    The lease token stays valid until the task is leased again.
+    """
+    run = transitions.run_of(state, task)
+    leases.give_back(state, task, why="worker lost")
+    if task.status is TaskStatus.PENDING:
+        run.late_token = run.lease_token
 
 
 def remember(state: State, worker: Worker) -> None:

@@ -30,12 +30,16 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queries import Progress
-from quorate.cluster.state_machine.records import durations, sizes
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.tasks import durations, transitions
 
 # The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2
+# The first state machine version in which a worker keeps every task for at least `lease_ms`.
+WHOLE_LEASES_FROM: Final = 3
+# The first state machine version that counts the failed attempts of each worker.
+FAILURES_COUNTED_FROM: Final = 3
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -126,6 +130,19 @@ def renew(state: State, worker: Worker) -> None:
     if worker.is_silent:
         worker.is_silent = False
         state.groups.seat_again(worker)
+
+
+def doubt(state: State, worker: Worker, run: Run) -> None:
+    """Mark a worker as silent if it has sent nothing since *run* was leased.
+
+    A silent worker gets no tasks until it sends something.
+    """
+    if state.machine_version < WHOLE_LEASES_FROM:
+        return
+    assert run.leased_at_ms is not None, "a task that ran must have a lease start time"
+    if worker.deadline_ms <= run.leased_at_ms + state.lease_ms:
+        worker.is_silent = True
+        state.groups.seat(worker, worker.free_slots)
 
 
 def give_back(state: State, task: Task, *, why: str | None = None, turn: int | None = None) -> None:

@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     COMPLETED,
-    DELIVERIES_KILLED_MAX,
     PAYLOAD_BYTES_MAX,
     PROCESSING,
     Run,
@@ -29,10 +28,16 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
 )
 from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.records import durations, sizes
-from quorate.cluster.state_machine.scheduling import former_isolation, workers
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import exceptions, leases, overruns, suspects, transitions
+from quorate.cluster.state_machine.tasks import (
+    durations,
+    exceptions,
+    leases,
+    overruns,
+    suspects,
+    transitions,
+)
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 
 BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
@@ -60,7 +65,7 @@ def fail_attempt(
     forget_unstarted(state, run)
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
-    if worker_id is not None and state.machine_version >= workers.FAILURES_COUNTED_FROM:
+    if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
         task.kind.space.workers[worker_id].attempts_failed += 1
     if not may_retry or run.attempts >= task.kind.policy.max_attempts:
         transitions.finish(
@@ -118,40 +123,6 @@ def _retry_after(
     transitions.move(state, task, TaskStatus.RETRYING)
     run.is_suspect = False
     state.happened("retrying", task, worker_id=worker_id, attempt=attempt, error=error)
-
-
-def lose_delivery(state: State, task: Task) -> None:
-    """End a lost worker's lease. Requeue the task at its old position, or make it a dead letter.
-
-    Losing a worker does not count as an attempt. But the task itself may be what crashes its
-    workers, so it becomes a dead letter after repeated losses (see `suspects.py`). The token
-    stays valid until the task is leased again.
-    """
-    run = transitions.run_of(state, task)
-    if state.machine_version >= suspects.HALVING_FROM:
-        suspects.lose_delivery(state, task, run)
-        return
-    if state.machine_version >= suspects.SUSPECTS_FROM:
-        former_isolation.lose_delivery(state, task, run)
-        return
-    run.killed += 1
-    if run.killed < DELIVERIES_KILLED_MAX or run.cancel_requested:
-        return_from_lost(state, task)
-        return
-    worker = leases.take_back(state, task)
-    error = f"its worker was lost {run.killed} times in a row"
-    transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=error)
-
-
-def return_from_lost(state: State, task: Task) -> None:
-    """Requeue a lost worker's task at its old position.
-
-    The lease token stays valid until the task is leased again.
-    """
-    run = transitions.run_of(state, task)
-    leases.give_back(state, task, why="worker lost")
-    if task.status is TaskStatus.PENDING:
-        run.late_token = run.lease_token
 
 
 _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its constructor.
@@ -311,13 +282,13 @@ def _end_run(state: State, task: Task, run: Run) -> str | None:
     worker.tasks_processed += 1
     if worker.ahead:
         state.groups.reporting[worker.number] = worker
-    if state.machine_version >= workers.WHOLE_LEASES_FROM:
+    if state.machine_version >= leases.WHOLE_LEASES_FROM:
         leases.renew(state, worker)
     return worker.id
 
 
 def _hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that sent the progress."""
-    if state.machine_version >= workers.WHOLE_LEASES_FROM:
+    if state.machine_version >= leases.WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
         leases.renew(state, task.kind.space.workers[run.worker_id])

@@ -19,7 +19,6 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING, Run, SharedKind, Task, Worker, key_of
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.overrun_records import Overrun
-from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
 
@@ -55,8 +54,7 @@ def enter(state: State, overrun: Overrun) -> None:
         kind.home.overrun_keys[overrun.key] = overrun.task_id
     if overrun.holds_retry:
         kind.home.overrun_tasks[overrun.task_id] = None
-    if kind.schedule is not None:
-        state.schedules.count_overrun((kind.namespace, kind.schedule), 1)
+    _tell_parts(state, kind, 1)
     usage.count(state, kind)
 
 
@@ -107,8 +105,7 @@ def _end(state: State, overrun: Overrun) -> None:
     state.bytes_used -= sizes.OVERRUN_BYTES
     state.flow.overruns.remove(overrun)
     usage.give(state, kind)
-    if kind.schedule is not None:
-        state.schedules.count_overrun((kind.namespace, kind.schedule), -1)
+    _tell_parts(state, kind, -1)
     if overrun.key is not None:
         del home.overrun_keys[overrun.key]
         line = home.keys.get(overrun.key)
@@ -127,8 +124,11 @@ def _let_start(state: State, task: Task | None) -> None:
         transitions.show(state, task)
 
 
+def _tell_parts(state: State, kind: SharedKind, change: int) -> None:
+    for part in state.parts:
+        if part.overrun_changed is not None:
+            part.overrun_changed(state, kind, change)
+
+
 def _forbids_overlap(state: State, kind: SharedKind) -> bool:
-    if kind.schedule is None:
-        return False
-    schedule = state.schedules.by_key.get((kind.namespace, kind.schedule))
-    return schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
+    return any(part.forbids_overlap(state, kind) for part in state.parts if part.forbids_overlap)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import msgpack
 
 from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
 
@@ -61,9 +63,9 @@ def content_of(machine):
         lines += [f"{key}: {worker!r}" for key, worker in space.workers.items()]
     lines.append(f"suspended: {sorted(machine.worker_nodes.items())}")
     lines += [f"ring: after {state.ring.dropped}", *map(str, state.ring)]
-    lines += [repr(record) for record in (*state.operations, *state.keys)]
+    lines += [repr(record) for record in (*state.of(Operations), *state.keys)]
     lines += [repr(named) for named in state.type_options.items()]
-    lines += [repr(schedule) for schedule in state.schedules]
+    lines += [repr(schedule) for schedule in state.of(Schedules)]
     return [*lines, f"sessions: {list(state.sessions)}, lost: {list(state.lost)}"]
 
 

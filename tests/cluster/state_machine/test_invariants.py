@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 
@@ -202,7 +203,7 @@ FAULTS = {
     "w: the flag is_reserved": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
     "default does not match its overruns": lambda s: setattr(sub_queue(s).home, "overruns", 1),
-    "schedules do not match their overruns": lambda s: s.schedules.count_overrun(("a", "s"), 1),
+    "schedules do not match their overruns": lambda s: s.of(Schedules).count_overrun(("a", "s"), 1),
     "without a session has overruns": lambda s: s.flow.overruns.by_worker.update({77: {}}),
     "suspects_of does not match": lambda s: s.groups.add_suspect(worker(s), 9, 1),
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),

@@ -2,14 +2,15 @@
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.operations import records as operations
+from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue
 from quorate.cluster.state_machine.records import idempotency
 from quorate.cluster.state_machine.scheduling import paused_queues
-from quorate.cluster.state_machine.tasks import timers
 
 
 @pytest.fixture
@@ -47,11 +48,11 @@ def task(state, task_id):
 
 
 def operation(state, operation_id):
-    return state.operations.find("default", operation_id)
+    return state.of(Operations).find("default", operation_id)
 
 
 def swap_finished(state):
-    state.operations.finished.move_to_end(("default", "finished"))
+    state.of(Operations).finished.move_to_end(("default", "finished"))
 
 
 def unlist(state):
@@ -89,7 +90,7 @@ FAULTS = {
     "default: 2 dead letters counted, expected 1": lambda s: dead(s)._counts.update(
         {(None, None): 2}
     ),
-    "operation open is stored under the key ('a', 'b')": lambda s: s.operations.open.update(
+    "operation open is stored under the key ('a', 'b')": lambda s: s.of(Operations).open.update(
         {("a", "b"): operation(s, "open")}
     ),
     "operation open has the wrong end time 5": lambda s: setattr(
@@ -97,7 +98,7 @@ FAULTS = {
     ),
     "operation open has done 9 of 2": lambda s: setattr(operation(s, "open"), "done", 9),
     "the finished operations are not sorted by end time": swap_finished,
-    "an operation is both open and finished": lambda s: s.operations.finished.update(
+    "an operation is both open and finished": lambda s: s.of(Operations).finished.update(
         {("default", "open"): operation(s, "open")}
     ),
     "the key of task second is missing from the index": lambda s: s.keys._by_slot.__delitem__(

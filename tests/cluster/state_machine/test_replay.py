@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
 from quorate.cluster import codec, compiled
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.snapshot.writer import dump
-from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.replaying import ENTRIES, SEED, outcome, replay
 from tests.cluster.state_machine.test_stateful import HEARTBEAT_MS, LEASE_MS, STEPS, Clients

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import (
     Cancel,
     NoteChange,
@@ -12,7 +13,6 @@ from quorate.cluster.state_machine.commands import (
 )
 from quorate.cluster.state_machine.events import Event, values_of_event
 from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
-from quorate.cluster.state_machine.tasks import timers
 
 
 def signatures(driver):

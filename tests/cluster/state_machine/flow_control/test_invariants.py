@@ -5,16 +5,13 @@ from contextlib import suppress
 
 import pytest
 
-from quorate.cluster.state_machine import queue_invariants
-from quorate.cluster.state_machine.flow_control import invariants as flow_invariants
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
-from quorate.cluster.state_machine.scheduling import invariants as scheduling_invariants
-from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.copying import copy_of
 
 API = (("api", 1),)
@@ -135,8 +132,8 @@ def test_a_planted_fault_is_found(state, sentence):
     FAULTS[sentence](state)
 
     found = []
-    for rule in (flow_invariants.check, scheduling_invariants.check, queue_invariants.check):
-        with suppress(KeyError):  # Some faults make other checks impossible.
+    for rule in filter(None, [part.check for part in state.parts]):
+        with suppress(KeyError, AssertionError):  # Some faults make other checks impossible.
             found.extend(rule(state))
     assert any(sentence in each for each in found), found
 

@@ -1,6 +1,7 @@
 """A replaced state is freed without garbage collection of reference cycles."""
 
 import gc
+import random
 import sys
 from itertools import pairwise
 
@@ -8,12 +9,11 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.memory import freeing
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.sorted_records import BLOCK_RECORDS
-from quorate.cluster.state_machine.state import Space, State
 from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
-from tests.cluster.state_machine.forms import sources_only
+from tests.cluster.state_machine.replaying import ENTRIES, SEED, step
+from tests.cluster.state_machine.workload import entries
 
 
 @pytest.fixture(autouse=True)
@@ -56,19 +56,6 @@ def test_no_suspect_of_what_was_replaced_is_kept(driver):
     assert [gc.get_referrers(task) for task in tasks] == [[tasks]] * 2
 
 
-@sources_only
-def test_every_part_is_let_go():
-    """If this fails, add the new attribute to the freed parts and to `__deletable__`."""
-    small = {
-        name
-        for name in State.__slots__
-        if isinstance(getattr(State(lease_ms=1, heartbeat_ms=1), name), int | None)
-    } | {"set_backs", "term_starts"}  # Short tuples of numbers.
-    assert set(freeing._STATE_PARTS) == set(State.__deletable__)
-    assert set(freeing._STATE_PARTS) == set(State.__slots__) - small
-    assert set(freeing._SPACE_PARTS) == set(Space.__deletable__) == set(Space.__slots__)
-
-
 def test_no_step_frees_more_than_a_block_of_those_that_wait(driver):
     driver.submit(*(f"t{n}" for n in range(3 * BLOCK_RECORDS)))
 
@@ -96,3 +83,16 @@ def test_the_new_state_is_there_at_once(driver):
     held.become(driver.machine)
 
     assert held.state is driver.machine.state
+
+
+def test_a_state_in_which_every_feature_is_used_leaves_no_task_or_worker():
+    machine = StateMachine()
+    for index, raw in enumerate(entries(random.Random(SEED), ENTRIES), start=1):
+        step(machine, raw, index)
+    state = machine.state
+    records = [*state.all_tasks(), *state.all_workers()]
+
+    for _ in machine.become(StateMachine()):
+        pass
+
+    assert [each for each in gc.get_referrers(*records) if not isinstance(each, tuple)] == [records]

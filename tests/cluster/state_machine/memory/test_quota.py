@@ -215,7 +215,7 @@ def test_a_cluster_goes_on_taking_tasks_as_others_end(full):
 
 
 def test_evicting_is_bounded_and_goes_on_with_the_next_entry(driver, monkeypatch):
-    monkeypatch.setattr("quorate.cluster.state_machine.tasks.timers.UNITS_MAX", 2)
+    monkeypatch.setattr("quorate.cluster.state_machine.timers.UNITS_MAX", 2)
     driver.worker(slots=1)
     for number in range(6):
         driver.submit(f"t{number}")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Cancel, Complete, Refusal, Release, Retry, Tick
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations import records as operations
@@ -20,7 +21,6 @@ from quorate.cluster.state_machine.queue_commands import (
     RetryDead,
     Started,
 )
-from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.records.test_dead_letters import dead, die
 
 

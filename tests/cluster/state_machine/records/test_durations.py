@@ -4,12 +4,8 @@ import pytest
 
 from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Release
 from quorate.cluster.state_machine.queries import ListDurations
-from quorate.cluster.state_machine.records.durations import (
-    BOUNDS_MS,
-    COUNTED_FROM,
-    OTHER,
-    TYPES_MAX,
-)
+from quorate.cluster.state_machine.records.durations import BOUNDS_MS, OTHER, TYPES_MAX
+from quorate.cluster.state_machine.tasks.durations import COUNTED_FROM
 from tests.cluster.state_machine.copying import copy_of
 
 

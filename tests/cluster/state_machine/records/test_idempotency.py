@@ -2,13 +2,14 @@
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Cancel, Refusal, Submit, SubmittedTask
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.queries import Count
 from quorate.cluster.state_machine.queue_commands import PurgeQueue
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS, slot_of
-from quorate.cluster.state_machine.tasks import submissions, timers
+from quorate.cluster.state_machine.tasks import submissions
 
 PENDING = TaskStatus.PENDING
 

@@ -3,18 +3,18 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Moment, Run, Task, TaskStatus
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
-from quorate.cluster.state_machine.state import State
 
 NUMBERS = 1 << PAGE_BITS
 STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)
 
 
 def a_task(number, status=TaskStatus.PENDING, queue="q", type_="t", worker_id=None):
-    kind = State(lease_ms=1, heartbeat_ms=1).open_kind(Kind(type_, "json", queue))
+    kind = StateMachine().state.open_kind(Kind(type_, "json", queue))
     task = Task(f"t{number}", b"", kind, None, status, Moment(1, 1, 0, 0), number)
     task.run = None if worker_id is None else Run(worker_id=worker_id)
     return task

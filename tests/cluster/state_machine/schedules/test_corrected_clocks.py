@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar
-from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
+from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap, Schedules
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 
@@ -59,5 +59,5 @@ def test_schedules_are_restarted_in_the_same_order_after_a_snapshot(planner, cha
         times = {"cluster_time_ms": now.cluster_ms, "wall_time_ms": now.wall_ms}
         machine.apply_entry([SetCalendar(last)], index=now.index + 1, term=now.term, **times)
 
-    numbers = [[each.number for each in m.state.schedules] for m in (planner.machine, loaded)]
+    numbers = [[each.number for each in m.state.of(Schedules)] for m in (planner.machine, loaded)]
     assert numbers[0] == numbers[1]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import BeginTerm, Cancel, Retry, SetCalendar
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.new_task import Extras
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.schedules.records import (
     Overlap,
     task_id_of,
 )
-from quorate.cluster.state_machine.tasks import timers
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import (
     MINUTE_MS,

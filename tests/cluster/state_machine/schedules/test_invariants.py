@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
+from quorate.cluster.state_machine.schedules.records import Schedules
 from tests.cluster.state_machine.schedules.schedules import Planner
 
 
@@ -54,7 +55,7 @@ def test_a_broken_state_is_noticed(breaks):
     planner = Planner()
     planner.put()
     planner.do(RunSchedule("s", "a"))
-    schedules = planner.machine.state.schedules
+    schedules = planner.machine.state.of(Schedules)
 
     breaks(schedules, schedules.by_key["default", "s"])
 

@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.cluster.state_machine.commands import Cancel, Offer, Release, Submit
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import AGEING_MS, turn_of
 from quorate.cluster.state_machine.new_task import PRIORITY_MAX, NewTask
-from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.transitions import next_turn
 
 
@@ -265,7 +265,7 @@ def test_a_low_priority_goes_before_a_higher_one_that_came_long_after(driver):
 
 
 def test_no_place_and_priority_have_the_turn_of_others():
-    state = State(lease_ms=1, heartbeat_ms=1)
+    state = StateMachine().state
     places = [0]
     for ms in (0, 0, AGEING_MS, AGEING_MS, 2 * AGEING_MS):
         state.now.cluster_ms = ms

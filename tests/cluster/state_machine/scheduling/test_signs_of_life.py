@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.commands import (
     Renewed,
     Report,
 )
-from quorate.cluster.state_machine.scheduling.workers import WHOLE_LEASES_FROM
+from quorate.cluster.state_machine.tasks.leases import WHOLE_LEASES_FROM
 
 LEASE_MS = 15_000
 

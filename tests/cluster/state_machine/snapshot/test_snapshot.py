@@ -4,7 +4,7 @@ from dataclasses import fields
 
 import pytest
 
-from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine import event_history, timers
 from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Kind, Policy
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
+from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
 from quorate.cluster.state_machine.queue_commands import (
     ActOnTasks,
     PauseQueue,
@@ -43,12 +44,11 @@ from quorate.cluster.state_machine.records.sub_queues import (
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.cluster.state_machine.snapshot.format import SCHEDULE_COUNTS
 from quorate.cluster.state_machine.snapshot.reader import UnknownVersion
-from quorate.cluster.state_machine.snapshot.writer import BYTES_MAX, RECORDS_MAX, dump
+from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.state import Space, State
-from quorate.cluster.state_machine.tasks import timers
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only
@@ -65,7 +65,8 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(State.__slots__) == {
         *NUMBERS,
         *("spaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring"),
-        *("operations", "keys", "type_options", "schedules", "kinds", "flow", "unique_tasks"),
+        *("parts", "records", "_on_opened", "_on_ended"),
+        *("keys", "type_options", "kinds", "flow", "unique_tasks"),
         *("actor", "events", "units_left"),  # These belong to the entry that is being applied.
     }
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
@@ -79,7 +80,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *("yielded", "suspects_of"),
     }
     assert set(Schedules.__slots__) == {
-        *SCHEDULE_COUNTS,
+        *COUNTS,
         *("by_key", "_listing", "timers", "unplanned", "open_tasks", "paused", "overruns"),
     }
     assert set(Node.__slots__) == {"groups", "id", "is_suspended"}
@@ -226,7 +227,7 @@ def test_an_operation_goes_on_where_it_was(driver, monkeypatch):
     for _ in range(3):
         driver.do(Tick())
 
-    operations = [(each.id, each.kind, each.done) for each in driver.machine.state.operations]
+    operations = [(each.id, each.kind, each.done) for each in driver.machine.state.of(Operations)]
     assert operations == [("first", "purge", 5), ("second", "retry_dead", 0)]
 
 
@@ -241,7 +242,7 @@ def test_an_action_with_a_filter_goes_on_where_it_was(driver, monkeypatch):
     driver.machine = copy_of(driver.machine)
     driver.do(Tick())
 
-    (operation,) = driver.machine.state.operations
+    (operation,) = driver.machine.state.of(Operations)
     assert (operation.filter, operation.done) == (wanted, 3)
     assert driver.status("other") == "pending"
 

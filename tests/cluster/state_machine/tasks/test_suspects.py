@@ -181,7 +181,7 @@ def test_prefetched_tasks_do_not_keep_a_suspect_from_its_slot(fleet):
 def test_suspects_beyond_the_budget_of_an_entry_start_in_the_next(fleet, monkeypatch):
     fleet.set_aside(*"abcdefgh")
     worker = fleet.start()
-    monkeypatch.setattr("quorate.cluster.state_machine.tasks.timers.UNITS_MAX", 3)
+    monkeypatch.setattr("quorate.cluster.state_machine.timers.UNITS_MAX", 3)
 
     fleet.resume()
     first, due_ms = fleet.held(worker), fleet.machine.next_deadline().cluster_ms

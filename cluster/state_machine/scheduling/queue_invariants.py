@@ -1,4 +1,4 @@
-"""The invariants of queues, dead letters, operations and idempotency keys, for `invariants.py`."""
+"""The invariants of queues, each checked by a full scan. For tests only."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ from collections import Counter
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import Task, TaskStatus, by_turn
-from quorate.cluster.state_machine.operations import records as operations
-from quorate.cluster.state_machine.records import idempotency
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.scheduling import paused_queues
@@ -18,10 +16,7 @@ def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
     for name, space in state.spaces.items():
         yield from _queues(name, space)
-        yield from _dead(name, space)
     yield from _partitions(state)
-    yield from _operations(state)
-    yield from _keys(state)
 
 
 def _queues(namespace: str, space: Space) -> Iterator[str]:
@@ -70,56 +65,3 @@ def _partitions(state: State) -> Iterator[str]:
         queue = state.space(namespace).queues.by_name.get(name)
         if partition.is_paused != (queue is not None and queue.is_paused):
             yield f"queue partition {partition.key}: is_paused differs from its queue"
-
-
-def _dead(namespace: str, space: Space) -> Iterator[str]:
-    """The dead letters are the failed tasks, in order and counted correctly."""
-    failed = [task for task in space.listing if task.status is TaskStatus.FAILED]
-    if list(space.dead) != sorted(failed, key=by_turn):
-        yield f"{namespace}: the dead letters do not match the failed tasks in order"
-    pairs = Counter((task.kind.queue, task.kind.type) for task in failed)
-    for (queue, type_), number in pairs.items():
-        counted = space.dead.count(queue=queue, type_=type_)
-        if counted != number:
-            where = f"{queue}, {type_}"
-            yield f"{namespace}: {counted} dead letters counted for {where}; expected {number}"
-    if space.dead.count() != len(failed):
-        yield f"{namespace}: {space.dead.count()} dead letters counted, expected {len(failed)}"
-
-
-def _operations(state: State) -> Iterator[str]:
-    """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
-    known = state.operations
-    for part, is_finished in ((known.open, False), (known.finished, True)):
-        for key, operation in part.items():
-            if operation.key != key:
-                yield f"operation {operation.id} is stored under the key {key}"
-            if (operation.finished_ms is not None) != is_finished:
-                yield f"operation {operation.id} has the wrong end time {operation.finished_ms}"
-            if operation.done > operation.total:
-                yield (
-                    f"operation {operation.id} has done {operation.done} of {operation.total} tasks"
-                )
-    finished = [operation.finished_ms or 0 for operation in known.finished.values()]
-    if finished != sorted(finished):
-        yield "the finished operations are not sorted by end time"
-    if len(known.open) > operations.OPEN_MAX or len(finished) > operations.REMEMBERED_MAX:
-        yield (
-            f"{len(known.open)} open and {len(finished)} finished operations are kept; "
-            f"the limits are {operations.OPEN_MAX} and {operations.REMEMBERED_MAX}"
-        )
-    if any(key in known.finished for key in known.open):
-        yield "an operation is both open and finished"
-
-
-def _keys(state: State) -> Iterator[str]:
-    """Each idempotency key is in the index, and the keys are sorted by expiry time."""
-    moments = []
-    for remembered in state.keys:
-        moments.append(remembered.created_ms)
-        if remembered not in state.keys.find(remembered.slot):
-            yield f"the key of task {remembered.task_id} is missing from the index"
-    if moments != sorted(moments):
-        yield "the idempotency keys are not sorted by expiry time"
-    if len(moments) > idempotency.KEYS_MAX:
-        yield f"{len(moments)} idempotency keys are remembered; the limit is {idempotency.KEYS_MAX}"

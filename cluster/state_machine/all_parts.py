@@ -1,0 +1,36 @@
+"""The parts of the state. `parts.py` says what each provides.
+
+The order is that of their sections in a snapshot, and of their timers within each urgency. Released
+versions depend on it, so add a new part at the end.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.events_part import EVENTS
+from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
+from quorate.cluster.state_machine.operations.part import OPERATIONS
+from quorate.cluster.state_machine.parts import Parts
+from quorate.cluster.state_machine.schedules.part import SCHEDULES
+from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
+from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
+from quorate.cluster.state_machine.tasks.submission_parts import (
+    IDEMPOTENCY_KEYS,
+    TYPE_OPTIONS,
+    UNIQUE_TASKS,
+)
+
+PARTS = Parts(
+    QUEUES,
+    LIMITS,
+    TYPE_OPTIONS,
+    SCHEDULES,
+    TASKS,
+    EVENTS,
+    WORKERS,
+    EVICTION,
+    OPERATIONS,
+    IDEMPOTENCY_KEYS,
+    UNIQUE_TASKS,
+    SAVINGS,
+    SCHEDULER,
+)

@@ -1,0 +1,76 @@
+"""Operations as a part of the state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.operations import bulk_operations, records
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Contents,
+    Loading,
+    Part,
+    Row,
+    Section,
+    Timer,
+    Urgency,
+    batches,
+)
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.state import State
+
+_OPERATIONS = Layout(Operation, last={2: "finished_ms", 3: "by"})
+
+
+def _dump(state: State) -> Contents:
+    return batches(_OPERATIONS.rows(state, state.of(Operations)))
+
+
+def _load(loading: Loading, *rows: Row) -> None:
+    for id_, namespace, kind, *rest in rows:
+        operation = Operation(id_, namespace, OperationKind(kind), *rest)
+        if operation.filter is not None:
+            operation.filter = TaskFilter.of_plain(operation.filter)
+        loading.state.of(Operations).add(operation)
+
+
+def _check(state: State) -> Iterator[str]:
+    """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
+    known = state.of(Operations)
+    for part, is_finished in ((known.open, False), (known.finished, True)):
+        for key, operation in part.items():
+            if operation.key != key:
+                yield f"operation {operation.id} is stored under the key {key}"
+            if (operation.finished_ms is not None) != is_finished:
+                yield f"operation {operation.id} has the wrong end time {operation.finished_ms}"
+            if operation.done > operation.total:
+                yield (
+                    f"operation {operation.id} has done {operation.done} of {operation.total} tasks"
+                )
+    finished = [operation.finished_ms or 0 for operation in known.finished.values()]
+    if finished != sorted(finished):
+        yield "the finished operations are not sorted by end time"
+    if len(known.open) > records.OPEN_MAX or len(finished) > records.REMEMBERED_MAX:
+        yield (
+            f"{len(known.open)} open and {len(finished)} finished operations are kept; "
+            f"the limits are {records.OPEN_MAX} and {records.REMEMBERED_MAX}"
+        )
+    if any(key in known.finished for key in known.open):
+        yield "an operation is both open and finished"
+
+
+OPERATIONS = Part(
+    records=Operations,
+    sections=(Section("operations", _dump, _load),),
+    free=None,
+    check=_check,
+    bytes_used=None,
+    timers=(
+        Timer(
+            Clock.CLUSTER, bulk_operations.next_step_ms, bulk_operations.advance, Urgency.BACKGROUND
+        ),
+        Timer(Clock.CLUSTER, bulk_operations.next_removal_ms, bulk_operations.remove_due),
+    ),
+)

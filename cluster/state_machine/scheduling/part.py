@@ -1,0 +1,251 @@
+"""Queues, workers and the scheduler's unfinished work as parts of the state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.model import Worker, WorkerStatus
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Contents,
+    Loading,
+    NamespaceSection,
+    Part,
+    Row,
+    Section,
+    Timer,
+    Urgency,
+    batches,
+)
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.records.queues import Queues
+from quorate.cluster.state_machine.records.ready_tasks import Ready
+from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.scheduling import (
+    invariants,
+    queue_invariants,
+    worker_invariants,
+    workers,
+)
+from quorate.cluster.state_machine.state import Space, State
+
+
+def _dump_paused(_state: State, space: Space) -> Contents:
+    return batches(queue.name for queue in space.queues if queue.is_paused)
+
+
+def _load_paused(loading: Loading, *names: str) -> None:
+    queues = loading.space.queues
+    for name in names:
+        queues.set_paused(queues.open(name), is_paused=True)
+
+
+def _free_queues(state: State) -> Iterator[None]:
+    for space in state.spaces.values():
+        space.queues = Queues()
+        yield
+
+
+QUEUES = Part(
+    records=None,
+    sections=(NamespaceSection("paused", _dump_paused, _load_paused),),
+    free=_free_queues,
+    check=queue_invariants.check,
+    bytes_used=None,
+)
+
+_WORKERS = Layout(
+    Worker,
+    last={2: "newest_token", 3: "ahead"},
+    derived=("seat",),
+    shared=("status", "node", "namespace", "queues", "types", "tags", "code_version"),
+)
+
+
+class _WithoutSession(dict[int, Worker]):
+    """The loaded workers whose session has not been read yet, by number."""
+
+
+def _dump_workers(state: State, space: Space) -> Contents:
+    # A token and a UUID take about 50 bytes.
+    for some in batches(space.roster, lambda worker: 50 * len(worker.leases)):
+        yield _WORKERS.columns(state, some, leases=lambda leases: tuple(leases.items()))
+
+
+def _load_workers(loading: Loading, *columns: Any) -> None:
+    """Load workers. The tasks of their leases are loaded already."""
+    state, space = loading.state, loading.space
+    for worker in _WORKERS.records(
+        loading,
+        columns,
+        len(columns[0]),
+        status=WorkerStatus,
+        leases=lambda pairs: {token: space.tasks[task_id].id for token, task_id in pairs},
+    ):
+        worker.id = loading.intern(worker.id)
+        space.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
+        space.roster.add(worker)
+        if worker.status is not WorkerStatus.LOST:
+            _add_suspects(state, space, worker)
+        if worker.status is WorkerStatus.ACTIVE:
+            space.tally.workers_active += 1
+            state.groups.enlist(worker, state.ready)
+            state.groups.seat(worker, worker.free_slots)
+
+
+def _add_suspects(state: State, space: Space, worker: Worker) -> None:
+    for token, task_id in worker.leases.items():
+        run = space.tasks[task_id].run
+        if run is not None and run.is_suspect:
+            state.groups.add_suspect(worker, token, run.suspects_max)
+
+
+def _dump_suspended(state: State) -> Contents:
+    return batches(sorted(node.id for node in state.groups.nodes.values() if node.is_suspended))
+
+
+def _load_suspended(loading: Loading, *ids: str) -> None:
+    for id_ in ids:
+        loading.state.groups.nodes[id_].is_suspended = True
+
+
+def _load_sessions(loading: Loading, *numbers: int) -> None:
+    for number in numbers:
+        loading.state.sessions[number] = loading.notes(_WithoutSession).pop(number)
+
+
+def _load_lost(loading: Loading, *numbers: int) -> None:
+    for number in numbers:
+        loading.state.lost[number] = loading.notes(_WithoutSession).pop(number)
+
+
+def _workers_loaded(loading: Loading) -> None:
+    if left := loading.notes(_WithoutSession):
+        raise ValueError(f"{len(left)} workers have no session")
+
+
+def _free_workers(state: State) -> Iterator[None]:
+    for node in state.groups.nodes.values():
+        node.groups.clear()
+    state.groups = WorkerGroups()
+    state.sessions.clear()
+    state.lost.clear()
+    for space in state.spaces.values():
+        space.workers.clear()
+        yield from space.roster.drain()
+
+
+WORKERS = Part(
+    records=None,
+    sections=(
+        NamespaceSection("workers", _dump_workers, _load_workers),
+        Section("suspended", _dump_suspended, _load_suspended),
+        Section("sessions", lambda state: batches(state.sessions), _load_sessions),
+        Section("lost", lambda state: batches(state.lost), _load_lost),
+    ),
+    loaded=_workers_loaded,
+    free=_free_workers,
+    check=worker_invariants.check,
+    bytes_used=lambda state: sum(map(sizes.worker_bytes, state.all_workers())),
+    timers=(
+        Timer(Clock.CLUSTER, workers.next_expiry_ms, workers.expire_due, Urgency.URGENT),
+        Timer(Clock.CLUSTER, workers.next_removal_ms, workers.remove_due, Urgency.URGENT),
+    ),
+)
+
+
+class _Fresh(dict[SubQueue | WorkerGroup, None]):
+    """The snapshot's `WorkerGroups.fresh`. Loading adds other items there as a side effect."""
+
+
+def _dump_yielded(state: State) -> Contents:
+    return batches(map(_source, state.groups.yielded))
+
+
+def _load_yielded(loading: Loading, *sources: Row | None) -> None:
+    for source in sources:
+        loading.state.groups.yielded[_found(loading.state, source)] = None
+
+
+def _dump_fresh(state: State) -> Contents:
+    return batches(map(_source, state.groups.fresh))
+
+
+def _load_fresh(loading: Loading, *sources: Row | None) -> None:
+    for source in sources:
+        loading.notes(_Fresh)[_found(loading.state, source)] = None
+
+
+def _scheduler_loaded(loading: Loading) -> None:
+    loading.state.groups.fresh = dict(loading.notes(_Fresh))
+
+
+def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
+    """How a snapshot stores an item of `WorkerGroups.fresh`; None if the item has been removed."""
+    if isinstance(source, WorkerGroup):
+        return (source.profile,) if source.members else None
+    partition = source.partition
+    if isinstance(source, LimitedSubQueue):
+        there = partition.limited.get(source.type, {}).get(source.limits)
+        return (partition.key, source.type, source.limits) if there is source else None
+    return (partition.key, source.type) if partition.sub_queues.get(source.type) is source else None
+
+
+def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
+    """The inverse of `_source`."""
+    match source:
+        case None:
+            # This sub-queue or worker group was removed before the snapshot was taken. Use an
+            # empty group as a placeholder.
+            return WorkerGroup(("", (), (), (), ""), Node(""))
+        case (profile,):
+            return state.groups.by_profile[profile]
+        case (key, type_):
+            return state.ready.partitions[key].sub_queues[type_]
+        case (key, type_, limits):
+            return state.ready.partitions[key].limited[type_][limits]
+    raise ValueError(f"neither a sub-queue nor a worker group: {source!r}")
+
+
+def _free_sub_queues(state: State) -> Iterator[None]:
+    """Break the reference cycles between sub-queues, queue partitions, worker groups and gates."""
+    for partition in state.ready.partitions.values():
+        for head in (*partition.places(), *partition.every(), *partition.suspects.values()):
+            yield from head.tasks.drain()
+            _detach(head)
+            head.share = None
+            if isinstance(head, LimitedSubQueue):
+                head.lanes.clear()
+                yield from head.heads.drain()
+        _detach(partition)
+        yield from partition.heads.drain()
+        partition.sub_queues.clear()
+        partition.limited.clear()
+        partition.suspects.clear()
+        partition.groups.clear()
+    state.ready = Ready(state.flow)
+
+
+def _detach(waiter: Waiter) -> None:
+    """Break the reference cycles between a waiter and its gates."""
+    for gate, _ in waiter.gates:
+        gate.waiters.clear()
+        gate.siblings = None
+    waiter.gates = ()
+
+
+SCHEDULER = Part(
+    records=None,
+    sections=(
+        Section("yielded", _dump_yielded, _load_yielded),
+        Section("fresh", _dump_fresh, _load_fresh),
+    ),
+    loaded=_scheduler_loaded,
+    free=_free_sub_queues,
+    check=invariants.check,
+    bytes_used=None,
+)

@@ -1,0 +1,123 @@
+"""The invariants of workers and their leases, each checked by a full scan. For tests only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.model import SLOTS_MAX, Task, TaskStatus, Worker, WorkerStatus
+from quorate.cluster.state_machine.scheduling import workers
+from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
+from quorate.cluster.state_machine.state import State, by_number
+from quorate.cluster.state_machine.tasks import leases, suspects
+
+
+def check(state: State) -> Iterator[str]:
+    """Yield a message for each violated invariant."""
+    for rule in (_listed, _workers, _leases, _members, _running_suspects, _sessions):
+        yield from rule(state)
+
+
+def _listed(state: State) -> Iterator[str]:
+    """The worker list and the counter of a namespace match its workers."""
+    for name, space in state.spaces.items():
+        tally = space.tally
+        if sorted(space.workers.values(), key=by_number) != list(space.roster):
+            yield f"{name}: the worker list does not match the workers, or is out of order"
+        active = sum(worker.status is WorkerStatus.ACTIVE for worker in space.workers.values())
+        if tally.workers_active != active:
+            yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
+
+
+def _workers(state: State) -> Iterator[str]:
+    """Each worker's number of free slots is consistent with its latest `Offer` command."""
+    for worker in state.all_workers():
+        free = worker.slots - len(worker.leases)
+        held_max = SLOTS_MAX if state.machine_version >= AHEAD_FROM else worker.slots
+        if len(worker.leases) > held_max or worker.slots > SLOTS_MAX:
+            yield (
+                f"worker {worker.id} holds {len(worker.leases)} tasks in {worker.slots} slots; "
+                f"a worker has at most {SLOTS_MAX} slots, and this one at most {held_max} tasks"
+            )
+        if worker.status is not WorkerStatus.ACTIVE and worker.free_slots:
+            yield f"worker {worker.id} is {worker.status}, but offers {worker.free_slots} slots"
+        if not 0 <= worker.free_slots <= max(free, 0):
+            yield f"worker {worker.id} offers {worker.free_slots} slots, but has {free} free"
+        if worker.status is WorkerStatus.ACTIVE and worker.is_standing:
+            allowed = leases.free_slots_of(worker)
+            if worker.free_slots != allowed:
+                yield f"worker {worker.id} offers {worker.free_slots} slots, expected {allowed}"
+
+
+def _leases(state: State) -> Iterator[str]:
+    """Each running task has exactly one lease, and its worker holds it."""
+    given: dict[int, str] = {}
+    for worker in state.all_workers():
+        tasks = state.spaces[worker.namespace].tasks
+        for token, task_id in worker.leases.items():
+            if token in given:
+                yield f"lease {token} was granted for both {given[token]} and {task_id}"
+            given[token] = task_id
+            task = tasks.get(task_id)
+            if not _holds(worker, task, token):
+                yield (
+                    f"worker {worker.id} holds lease {token} on task {task_id}, "
+                    "but the task names another lease or worker"
+                )
+    for task in state.all_tasks():
+        newest = task.run.lease_token if task.run else None
+        if task.status is TaskStatus.PROCESSING and given.get(newest or 0) != task.id:
+            yield f"task {task.id} has lease {newest}, which no worker holds"
+
+
+def _holds(worker: Worker, task: Task | None, token: int) -> bool:
+    if task is None or task.run is None:
+        return False
+    return leases.is_current(task, token) and task.run.worker_id == worker.id
+
+
+def _members(state: State) -> Iterator[str]:
+    """Each worker is in its worker group. `groups.reserved` lists exactly the reserved workers."""
+    for worker in state.all_workers():
+        group = state.groups.of_worker.get(worker.number)
+        if group is not None and group.members.get(worker.number) is not worker:
+            yield f"worker {worker.id} is missing from its worker group"
+        if (worker.number in state.groups.reserved) != worker.is_reserved:
+            yield f"worker {worker.id}: the flag is_reserved and the set groups.reserved disagree"
+
+
+def _running_suspects(state: State) -> Iterator[str]:
+    """No worker holds more suspects than these allow. In version 3, a suspect runs alone."""
+    expected: dict[int, dict[int, int]] = {}
+    for worker in state.all_workers():
+        tasks = state.spaces[worker.namespace].tasks
+        held = {token: tasks.get(task_id) for token, task_id in worker.leases.items()}
+        limits = {
+            token: task.run.suspects_max
+            for token, task in held.items()
+            if task is not None and task.run is not None and task.run.is_suspect
+        }
+        if not limits or worker.status is WorkerStatus.LOST:
+            continue
+        expected[worker.number] = limits
+        together = len(limits if state.machine_version >= suspects.HALVING_FROM else held)
+        if together > max(1, min(limits.values())):
+            yield f"worker {worker.id} runs a suspect with {together - 1} other tasks"
+    if state.groups.suspects_of != expected:
+        yield "groups.suspects_of does not match the leases of suspects"
+
+
+def _sessions(state: State) -> Iterator[str]:
+    """Each worker is either in `sessions` or in `lost`, and `sessions` is sorted by deadline."""
+    there = sorted(worker.number for worker in state.all_workers())
+    if sorted([*state.sessions, *state.lost]) != there:
+        yield "the sessions do not match the workers"
+    deadlines = [workers.deadline_ms(state, worker) for worker in state.sessions.values()]
+    if deadlines != sorted(deadlines):
+        yield "the sessions are not sorted by deadline"
+    for worker in state.lost.values():
+        if worker.status is not WorkerStatus.LOST or worker.leases:
+            yield f"worker {worker.id} is listed as lost, but is {worker.status} or has leases"
+    if len(state.lost) > workers.LOST_REMEMBERED_MAX:
+        yield (
+            f"{len(state.lost)} lost workers are listed; the limit is {workers.LOST_REMEMBERED_MAX}"
+        )

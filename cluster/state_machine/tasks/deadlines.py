@@ -1,0 +1,114 @@
+"""What becomes due for tasks: timeouts, starts, retries, expiries and removals.
+
+The functions come in pairs, as a `Timer` needs them. `timers.py` decides when they are called.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import SCHEDULED, Task, due_key, due_ms
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.state import State, by_timeout, by_timer
+from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
+
+
+def next_timeout_ms(state: State) -> int | None:
+    """The cluster time at which the next run times out."""
+    task = state.timeouts.first
+    return None if task is None else due_ms(by_timeout(task))
+
+
+def time_out(state: State) -> bool:
+    """End a run that took too long.
+
+    The worker learns of the timeout later, when the cluster tells it that it has lost the lease.
+    """
+    task = state.timeouts.first
+    if task is None or due_ms(by_timeout(task)) > state.now.cluster_ms:
+        return False
+    run = transitions.run_of(state, task)
+    is_suspect = run.is_suspect
+    if state.machine_version >= overruns.OVERRUNS_FROM:
+        overruns.begin(state, task, run)
+    worker = leases.take_back(state, task)
+    leases.doubt(state, worker, run)
+    if state.machine_version >= leases.FAILURES_COUNTED_FROM:
+        worker.tasks_processed += 1
+    outcomes.fail_attempt(state, task, "timeout", may_retry=True, worker_id=worker.id)
+    # A suspect that times out stays a suspect, because it may have crashed the worker.
+    run.is_suspect = is_suspect
+    return True
+
+
+def next_timer_ms(state: State) -> int | None:
+    """The wall time at which the next task starts, is retried, expires or is removed."""
+    _, due = _next_timer(state)
+    return None if due is None else due_ms(due)
+
+
+def fire_timer(state: State) -> bool:
+    """Start, retry, expire or remove the task whose timer is due."""
+    task, due = _next_timer(state)
+    if task is None or due is None or due_ms(due) > state.now.wall_ms:
+        return False
+    if task.is_dated and task.status is SCHEDULED:
+        calendar.set_expiry(state, task)
+    if task.status.is_final:
+        transitions.remove(state, task)
+    elif transitions.is_expired(state, task):
+        transitions.expire(state, task)
+    else:
+        transitions.make_ready(state, task)
+    return True
+
+
+def next_eviction_ms(state: State) -> int | None:
+    """The current cluster time, if the last entry has not evicted enough tasks."""
+    return None if quota.next_evicted(state) is None else state.now.cluster_ms
+
+
+def evict(state: State) -> bool:
+    """Remove an ended task because the memory limit is exceeded."""
+    task = quota.next_evicted(state)
+    if task is None:
+        return False
+    transitions.remove(state, task, why="evicted")
+    return True
+
+
+def next_key_ms(state: State) -> int | None:
+    """The wall time at which the next idempotency key expires."""
+    return state.keys.next_ms()
+
+
+def forget_key(state: State) -> bool:
+    """Forget an idempotency key whose retention is over."""
+    if not state.keys.in_order or state.keys.forget_due(state.now.wall_ms) is None:
+        return False
+    state.bytes_used -= sizes.KEY_BYTES
+    return True
+
+
+def next_submission_ms(state: State) -> int | None:
+    """The wall time at which the next period of a unique task ends."""
+    return state.unique_tasks.next_ms()
+
+
+def forget_submission(state: State) -> bool:
+    """Remove a unique task's expired deduplication record, so that an equal task is accepted."""
+    if not state.unique_tasks.recent or not state.unique_tasks.forget_due(state.now.wall_ms):
+        return False
+    state.bytes_used -= sizes.KEY_BYTES
+    return True
+
+
+def _next_timer(state: State) -> tuple[Task | None, int | None]:
+    """The task whose timer is due first, and its `due_key` in wall time."""
+    task, dated = state.timers.first, state.dated.first
+    due = None if task is None else task.timer
+    if dated is not None:
+        dated_due: int = by_timer(dated) - due_key(state.calendar_offset_ms, 0)
+        if due is None or dated_due < due:
+            return dated, dated_due
+    return task, due

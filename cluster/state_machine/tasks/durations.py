@@ -1,0 +1,43 @@
+"""Counts how long tasks wait and run. `records/durations.py` holds the counts."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine.model import PLACES_PER_MS, Run, Task, place_of
+from quorate.cluster.state_machine.records.durations import TypeDurations
+from quorate.cluster.state_machine.state import State
+
+COUNTED_FROM: Final = 3  # The first state machine version that counts durations.
+
+
+def add_wait(state: State, task: Task, run: Run) -> None:
+    """Count how long a task has waited before a worker got it.
+
+    If a worker has returned the task, the task kept its original arrival time. Its wait is then not
+    counted a second time.
+    """
+    if state.machine_version < COUNTED_FROM:
+        return
+    kind = task.kind
+    since_ms = place_of(task.turn, kind.priority) // PLACES_PER_MS
+    if run.leased_at_ms is None or since_ms > run.leased_at_ms:
+        found = kind.durations or _open(task)
+        found.waited.add(max(0, state.now.cluster_ms - since_ms))
+
+
+def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
+    """Count an attempt that has ended."""
+    if state.machine_version < COUNTED_FROM:
+        return
+    assert run.leased_at_ms is not None, "an attempt must have a lease start time"
+    found = task.kind.durations or _open(task)
+    found.ran.add(state.now.cluster_ms - run.leased_at_ms)
+    if has_failed:
+        found.failed_ever += 1
+
+
+def _open(task: Task) -> TypeDurations:
+    kind = task.kind
+    kind.durations = found = kind.space.durations.of(kind.type)
+    return found

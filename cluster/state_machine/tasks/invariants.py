@@ -1,0 +1,195 @@
+"""The invariants of tasks, each checked by a full scan. For tests only."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import (
+    DELIVERIES_KILLED_MAX,
+    Run,
+    TaskStatus,
+    by_turn,
+    due_key,
+)
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
+from quorate.cluster.state_machine.state import Space, State, by_number, by_timeout
+from quorate.cluster.state_machine.tasks import outcomes, transitions
+
+
+def check(state: State) -> Iterator[str]:
+    """Yield a message for each violated invariant."""
+    for rule in (_spaces, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
+        yield from rule(state)
+    for name, space in state.spaces.items():
+        yield from _dead(name, space)
+        for page in space.listing.pages():
+            yield from _page(page)
+
+
+def _spaces(state: State) -> Iterator[str]:
+    """The counters and listings of a namespace match its tables."""
+    for name, space in state.spaces.items():
+        tally = space.tally
+        counted = Counter(task.status for task in space.tasks.values())
+        for status, number in tally.by_status.items():
+            if counted[status] != number:
+                yield f"{name}: {number} tasks counted as {status}, expected {counted[status]}"
+        ran = sum(sum(row.ran[1]) - row.failed_ever for row in space.durations.rows())
+        if ran > tally.completed_ever:
+            yield f"{name}: {ran} completed runs counted by type, {tally.completed_ever} in total"
+        there = tally.submitted_ever - tally.removed_ever
+        if there != len(space.tasks):
+            yield f"{name}: the counters say {there} tasks, the table has {len(space.tasks)}"
+        listed = [task.id for task in space.listing]
+        if listed != [task.id for task in sorted(space.tasks.values(), key=by_number)]:
+            yield f"{name}: the listing does not match the tasks, or is out of order"
+        for key, task in space.tasks.items():
+            if key != task.id:
+                yield f"task {task.id} is stored under the key {key}"
+
+
+def _memory(state: State) -> Iterator[str]:
+    """The memory and reference counts are correct, and tasks of equal `Kind` share one record."""
+    ended = quota.bytes_ended(state)
+    if state.bytes_ended != ended:
+        yield f"bytes_ended is {state.bytes_ended}, expected {ended}"
+    kinds = Counter(task.kind.plain for task in state.all_tasks())
+    if kinds != {kind: shared.tasks for kind, shared in state.kinds.shared.items()}:
+        yield "the SharedKind records do not match the tasks"
+    for task in state.all_tasks():
+        kind = task.kind
+        if state.kinds.shared.get(kind.plain) is not kind:
+            yield f"task {task.id} has a copy of its SharedKind instead of the shared record"
+        space = state.spaces[kind.namespace]
+        home = space.queues.by_name[kind.queue]
+        if (kind.space, kind.home, kind.level) != (space, home, home.level(kind.priority)):
+            yield f"the SharedKind of task {task.id} refers to the wrong namespace or queue"
+    moments = Counter(task.created for task in state.all_tasks())
+    for task in state.all_tasks():
+        if moments[task.created] != task.created.tasks:
+            yield (
+                f"task {task.id}: its log entry counts {task.created.tasks} tasks, "
+                f"expected {moments[task.created]}"
+            )
+
+
+def _tasks(state: State) -> Iterator[str]:
+    """The fields of each task match its status."""
+    for task in state.all_tasks():
+        run = task.run or Run()
+        if task.status.is_final != (run.finished_at_ms is not None):
+            yield f"task {task.id} is {task.status}, but its end time is {run.finished_at_ms}"
+        if (task.status is TaskStatus.RETRYING) != (run.retry_at_ms is not None):
+            yield f"task {task.id} is {task.status}, but its retry time is {run.retry_at_ms}"
+        if (run.lease_token or 0) > state.newest_token:
+            yield f"task {task.id} has token {run.lease_token}, the newest is {state.newest_token}"
+        if run.late_token is not None and task.status is not TaskStatus.PENDING:
+            yield f"task {task.id} is {task.status}, but still accepts a lost worker's token"
+        if run.late_token not in (None, run.lease_token):
+            yield f"task {task.id}: late_token {run.late_token} is not its newest token"
+        if run.attempts > task.kind.policy.max_attempts or run.killed > DELIVERIES_KILLED_MAX:
+            yield (
+                f"task {task.id} has {run.attempts} attempts and {run.killed} lost workers; "
+                f"the limits are {task.kind.policy.max_attempts} and {DELIVERIES_KILLED_MAX}"
+            )
+        if run.attempts > run.deliveries:
+            yield f"task {task.id}: {run.attempts} attempts, but {run.deliveries} deliveries"
+        if (run.result is None) != (run.result_content_type is None):
+            yield f"task {task.id} has a result without a content type, or the reverse"
+        if (run.progress is None) != (run.progress_content_type is None):
+            yield f"task {task.id} has progress without a content type, or the reverse"
+
+
+def _unstarted(state: State) -> Iterator[str]:
+    """A task that no worker can start fails after a limited number of tries."""
+    for task in state.all_tasks():
+        times = 0 if task.run is None else len(task.run.unstarted_by)
+        if times > outcomes.UNSTARTED_MAX - (not task.status.is_final):
+            yield (
+                f"task {task.id} is {task.status} after {times} failed starts, "
+                f"but must fail after {outcomes.UNSTARTED_MAX}"
+            )
+
+
+def _due(state: State) -> Iterator[str]:
+    """Each task has the timer and the timeout that its status requires."""
+    timers: list[int] = []
+    dated: list[int] = []
+    timeouts = []
+    for task in state.all_tasks():
+        timer = transitions.timer_of(task)
+        if timer != task.timer:
+            yield f"task {task.id} has timer {task.timer} instead of {timer}"
+        if timer is not None:
+            is_date = task.is_dated and task.status is TaskStatus.SCHEDULED
+            (dated if is_date else timers).append(timer)
+        limit_ms = task.kind.policy.timeout_ms
+        if task.status is TaskStatus.PROCESSING and limit_ms is not None and task.run is not None:
+            timeouts.append(due_key((task.run.leased_at_ms or 0) + limit_ms, task.number))
+    if sorted(timers) != [task.timer for task in state.timers]:
+        yield "the timers do not match the tasks"
+    if sorted(dated) != [task.timer for task in state.dated]:
+        yield "the timers in state.dated do not match the tasks"
+    if sorted(timeouts) != [by_timeout(task) for task in state.timeouts]:
+        yield "the timeouts do not match the running tasks"
+
+
+def _timelines(state: State) -> Iterator[str]:
+    """Each timeline is sorted and not too long, and its last entry has the task's status."""
+    for task in (task for space in state.spaces.values() for task in space.listing):
+        if task.run is None:
+            continue
+        entries = list(event_history.entries(task.run.timeline))
+        if len(entries) >= event_history.ENTRIES_MAX:
+            yield (
+                f"the timeline of task {task.id} has {len(entries)} entries, "
+                f"expected fewer than {event_history.ENTRIES_MAX}"
+            )
+        places = [task.created.index, *(entry.index for entry in entries), state.now.index]
+        if places != sorted(places):
+            yield f"the timeline of task {task.id} is not in order"
+        if entries and entries[-1].status is not task.status:
+            yield f"task {task.id} is {task.status}, but its timeline ends with {entries[-1].kind}"
+
+
+def _overruns(state: State) -> Iterator[str]:
+    """Queues know their overruns, and each overrun has a worker with a session."""
+    overruns = list(state.flow.overruns.by_deadline)
+    for queue in (queue for space in state.spaces.values() for queue in space.queues):
+        own = [each for each in overruns if each.kind.home is queue]
+        locked = {each.key: each.task_id for each in own if each.key is not None}
+        retries = {each.task_id: None for each in own if each.holds_retry}
+        if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
+            yield f"queue {queue.name} does not match its overruns"
+    if any(number not in state.sessions for number in state.flow.overruns.by_worker):
+        yield "a worker without a session has overruns"
+
+
+def _dead(namespace: str, space: Space) -> Iterator[str]:
+    """The dead letters are the failed tasks, in order and counted correctly."""
+    failed = [task for task in space.listing if task.status is TaskStatus.FAILED]
+    if list(space.dead) != sorted(failed, key=by_turn):
+        yield f"{namespace}: the dead letters do not match the failed tasks in order"
+    pairs = Counter((task.kind.queue, task.kind.type) for task in failed)
+    for (queue, type_), number in pairs.items():
+        counted = space.dead.count(queue=queue, type_=type_)
+        if counted != number:
+            where = f"{queue}, {type_}"
+            yield f"{namespace}: {counted} dead letters counted for {where}; expected {number}"
+    if space.dead.count() != len(failed):
+        yield f"{namespace}: {space.dead.count()} dead letters counted, expected {len(failed)}"
+
+
+def _page(page: Page) -> Iterator[str]:
+    """A page contains only tasks with numbers in its range, and its counts match these tasks."""
+    if any(task.number >> PAGE_BITS != page.number for task in page.tasks):
+        yield f"page {page.number} of the listing has a task of another page"
+    if (
+        +Counter(page.statuses) != Counter(task.status for task in page.tasks)
+        or page.queues != Counter(task.kind.queue for task in page.tasks)
+        or page.types != Counter(task.kind.type for task in page.tasks)
+    ):
+        yield f"page {page.number} of the listing has wrong counts"

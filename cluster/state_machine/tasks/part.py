@@ -1,0 +1,226 @@
+"""Tasks as a part of the state, with their durations and their runs that have timed out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Any
+
+from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.model import Moment, Run, SharedKind, Task, TaskStatus, key_of
+from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Contents,
+    Loading,
+    NamespaceSection,
+    Part,
+    Row,
+    Timer,
+    Urgency,
+    batches,
+)
+from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records.overrun_records import Overrun
+from quorate.cluster.state_machine.state import Kinds, Space, State
+from quorate.cluster.state_machine.tasks import deadlines, leases, overruns, transitions
+from quorate.cluster.state_machine.tasks.invariants import check
+
+KEYS_A_STEP = 1_000
+
+_TASKS = Layout(
+    Task,
+    last={2: "expires_at_ms", 3: "has_key"},
+    derived=("run", "timer"),  # Runs have their own columns.
+    shared=("kind", "extras", "created", "status"),
+)
+_RUNS = Layout(
+    Run,
+    last={2: "timeline", 3: "code_version"},
+    derived=("timeout",),
+    shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
+)
+_OVERRUNS = Layout(Overrun, last={})
+
+
+def _dump_tasks(state: State, space: Space) -> Contents:
+    """The task columns, the indexes of the tasks that have a run, and the run columns."""
+    for tasks in batches(space.listing, _task_bytes):
+        columns = _TASKS.columns(
+            state, tasks, kind=_values_of_kind, extras=values_of_extras, created=attrgetter("plain")
+        )
+        runs = {at: task.run for at, task in enumerate(tasks) if task.run is not None}
+        yield columns, bytes(runs), _RUNS.columns(state, list(runs.values()))
+
+
+def _task_bytes(task: Task) -> int:
+    """The size of the fields that may be large."""
+    size = len(task.payload)
+    if task.extras is not None:
+        size += sum([len(key) + len(value) for key, value in task.extras.meta])
+    run = task.run
+    if run is not None:
+        size += len(run.result or b"") + len(run.progress or b"") + len(run.error or "")
+        size += sizes.timeline_bytes(run.timeline) + sizes.exceptions_bytes(run.exceptions)
+    return size
+
+
+def _values_of_kind(kind: SharedKind) -> Row:
+    return values_of_kind(kind.plain)
+
+
+def _load_tasks(
+    loading: Loading, columns: Sequence[Any], started: bytes, run_columns: Sequence[Any]
+) -> None:
+    state = loading.state
+    records = _TASKS.records(
+        loading,
+        columns,
+        len(columns[0]),  # Ids are unique, so their column is never collapsed into one value.
+        kind=partial(_kind, state),
+        extras=_extras,
+        created=partial(loading.notes(_Moments).find, state),
+        status=TaskStatus,
+    )
+    tasks = list(records)
+    for at, run in zip(started, _RUNS.records(loading, run_columns, len(started)), strict=True):
+        run.timeline = event_history.loaded(run.timeline, loading.intern)
+        tasks[at].run = run
+    loading.space.listing.extend(tasks)
+    for task in tasks:
+        _put_in(state, loading.space, task)
+
+
+def _kind(state: State, values: Row) -> SharedKind:
+    plain = Kind.of_plain(values)
+    return state.kinds.find(plain) or state.open_kind(plain)
+
+
+def _extras(values: tuple[Any, ...] | None) -> Extras | None:
+    return None if values is None else Extras.of_plain(values)
+
+
+class _Moments:
+    """Finds the `Moment` that all tasks submitted in the same log entry share."""
+
+    def __init__(self) -> None:
+        self._newest = Moment(0, 0, 0, 0)  # These tasks are adjacent in a snapshot.
+
+    def find(self, state: State, values: tuple[int, ...]) -> Moment:
+        if state.now.plain == values:
+            return state.now
+        if self._newest.plain != values:
+            self._newest = Moment(*values)
+        return self._newest
+
+
+def _put_in(state: State, space: Space, task: Task) -> None:
+    space.tasks[task.id] = task
+    task.kind.tasks += 1
+    task.created.tasks += 1
+    space.tally.by_status[task.status] += 1
+    home = task.kind.home
+    home.size += 1
+    home.by_status[task.status] += 1
+    transitions.set_timer(state, task)
+    key = key_of(task)
+    if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
+        keys.load(home, task, key)
+    transitions.enter(state, task)
+    timeout_ms = task.kind.policy.timeout_ms
+    if task.status is TaskStatus.PROCESSING:
+        usage.count(state, task.kind)
+        if timeout_ms is not None:
+            leases.set_timeout(state, task, timeout_ms)
+    if not task.status.is_final:
+        state.task_opened(task)
+
+
+def _loaded(loading: Loading) -> None:
+    for name, space in loading.state.spaces.items():
+        there = space.tally.submitted_ever - space.tally.removed_ever
+        if len(space.tasks) != there:
+            raise ValueError(f"namespace {name} has {len(space.tasks)} tasks, expected {there}")
+
+
+def _dump_overruns(state: State, space: Space) -> Contents:
+    own = [each for each in state.flow.overruns.by_deadline if each.kind.space is space]
+    return batches(_OVERRUNS.rows(state, own, kind=_values_of_kind))
+
+
+def _load_overruns(loading: Loading, *rows: Row) -> None:
+    """Load overruns, before the tasks that they hold back."""
+    space = loading.space
+    for values, *rest in rows:
+        plain = Kind.of_plain(values)
+        # The record is not shared, because no task of this kind need exist any more.
+        kind = SharedKind(plain, space, space.queues.open(plain.queue))
+        overruns.enter(loading.state, Overrun(kind, *rest))
+
+
+def _dump_durations(_state: State, space: Space) -> Contents:
+    return batches(space.durations.rows())
+
+
+def _load_durations(loading: Loading, *rows: Row) -> None:
+    loading.space.durations.load(*rows)
+
+
+def _free(state: State) -> Iterator[None]:
+    for timers in (state.timeouts, state.timers, state.dated):
+        yield from timers.drain()
+    for kind in state.kinds.shared.values():
+        yield from kind.level.drain()
+    state.kinds = Kinds()
+    for space in state.spaces.values():
+        for queue in space.queues:
+            while queue.keys:
+                for _ in range(min(KEYS_A_STEP, len(queue.keys))):
+                    queue.keys.popitem()
+                yield
+        # `listing` comes last, so that it holds the last reference to each task. It has the tasks
+        # in the order in which they were allocated. Freeing them in that order returns memory
+        # gradually instead of all at the end.
+        for tasks in (space.dead, space.rested, space.tasks, space.listing):
+            yield from tasks.drain()
+
+
+def _bytes_used(state: State) -> int:
+    tasks = list(state.all_tasks())
+    return (
+        sum(map(sizes.task_bytes, tasks))
+        + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
+        + sizes.MOMENT_BYTES * len(dict.fromkeys(task.created for task in tasks))
+        + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
+    )
+
+
+TASKS = Part(
+    records=None,
+    sections=(
+        NamespaceSection("overruns", _dump_overruns, _load_overruns),
+        NamespaceSection("durations", _dump_durations, _load_durations),
+        NamespaceSection("tasks", _dump_tasks, _load_tasks),
+    ),
+    loaded=_loaded,
+    free=_free,
+    check=check,
+    bytes_used=_bytes_used,
+    timers=(
+        Timer(Clock.CLUSTER, deadlines.next_timeout_ms, deadlines.time_out, Urgency.URGENT),
+        Timer(Clock.CLUSTER, overruns.next_ms, overruns.end_due, Urgency.URGENT),
+        Timer(Clock.WALL, deadlines.next_timer_ms, deadlines.fire_timer),
+    ),
+)
+# A part of its own, because its timer must run after those of the workers.
+EVICTION = Part(
+    records=None,
+    sections=(),
+    free=None,
+    check=None,
+    bytes_used=None,
+    timers=(Timer(Clock.CLUSTER, deadlines.next_eviction_ms, deadlines.evict, Urgency.URGENT),),
+)

@@ -1,0 +1,95 @@
+"""Runs what is due after the commands of a log entry: the timers of all parts, and the scheduler.
+
+Each log entry has a work budget of `UNITS_MAX` actions. Any further due actions are left for the
+next entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler
+from quorate.cluster.state_machine.state import State, by_timer
+from quorate.cluster.state_machine.tasks import suspects
+
+UNITS_MAX = 1_000
+
+_Rule = Callable[[State], bool]  # See `Timer.run_due`.
+
+
+def run_timers(state: State) -> int:
+    """Run as many due actions as the log entry's work budget allows. Return how many ran."""
+    parts = state.parts
+    _open_gates(state)
+    before = state.units_left
+    _apply(state, parts.urgent, before)
+    _apply(state, parts.background, (state.units_left + 1) // 2)
+    _apply(state, parts.ordinary, state.units_left)
+    _apply(state, parts.background, state.units_left)
+    _lease(state)
+    return before - state.units_left
+
+
+def next_cluster_ms(state: State) -> int | None:
+    """The cluster time at which the next action is due."""
+    # A scheduler pass that the last entry has not finished is due now.
+    next_ms = state.now.cluster_ms if state.groups.fresh else None
+    if state.groups.reserved and state.machine_version >= suspects.HALVING_FROM:
+        next_ms = _earlier(next_ms, isolation.next_ms(state))
+    gate = state.flow.timers.first
+    if gate is not None and gate.timer is not None:
+        next_ms = _earlier(next_ms, gate.timer[0])
+    return _earliest(state, state.parts.cluster_deadlines, next_ms)
+
+
+def next_wall_ms(state: State) -> int | None:
+    """The wall time at which the next action is due."""
+    return _earliest(state, state.parts.wall_deadlines, None)
+
+
+def _earliest(
+    state: State, deadlines: tuple[Callable[[State], int | None], ...], next_ms: int | None
+) -> int | None:
+    for deadline in deadlines:
+        due_ms = deadline(state)
+        if due_ms is not None and (next_ms is None or due_ms < next_ms):
+            next_ms = due_ms
+    return next_ms
+
+
+def _earlier(one: int | None, other: int) -> int:
+    return other if one is None else min(one, other)
+
+
+def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
+    """Call each of *rules* until it returns False. Stop after *units_max* units of work."""
+    left = state.units_left - units_max
+    for rule in rules:
+        while state.units_left > left and rule(state):
+            state.units_left -= 1
+
+
+def _open_gates(state: State) -> None:
+    """Unblock the tasks whose rate limit now allows them to start.
+
+    All due gates (rate limiters) are opened, regardless of the work budget `UNITS_MAX`. Loading a
+    snapshot also opens all of them. If this function left some closed, a running node would diverge
+    from a node that has just restarted.
+    """
+    while (gate := state.flow.timers.first) is not None and by_timer(gate)[0] <= state.flow.now_ms:
+        usage.reopen(state, gate)
+
+
+def _lease(state: State) -> None:
+    """Lease the tasks that can start now, also those that may have crashed a worker."""
+    is_halving = state.machine_version >= suspects.HALVING_FROM
+    if state.groups.reserved and is_halving:
+        isolation.end_reservations(state)
+    scheduler.match(state)
+    if state.units_left and (state.ready.suspects or state.groups.reserved):
+        (isolation.isolate if is_halving else former_isolation.isolate)(state)
+        scheduler.match(state)  # Workers whose reservation has ended can get tasks again.
+    if state.flow.postponed:
+        usage.reopen_postponed(state)
+        scheduler.match(state)
