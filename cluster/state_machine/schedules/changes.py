@@ -58,10 +58,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     schedule = known or Schedule(command.namespace, command.name, definition, 0, now_ms)
     size = definition_bytes(definition)
-    if known is not None:
-        size -= definition_bytes(known.definition)
-    else:
-        size += SCHEDULE_BYTES
+    size += SCHEDULE_BYTES if known is None else -definition_bytes(known.definition)
     refused = quota.claim_bytes(
         state,
         size,
