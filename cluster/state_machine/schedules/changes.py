@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule, Schedules
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import (
     SCHEDULE_BYTES,
     definition_bytes,
@@ -68,22 +68,28 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     if refused is not None:
         return refused
 
-    is_retimed = schedule.definition.timing != definition.timing
-    schedule.definition = definition
     if known is None:
         schedules.newest_number += 1
         schedule.number = schedules.newest_number
         schedules.add(schedule)
-    elif is_retimed:
+    else:
+        _redefine(state, schedule, definition, now_ms)
+    due_moments.happened(state, "schedule_changed", schedule)
+    return ScheduleChanged(schedule.name, is_new=known is None)
+
+
+def _redefine(state: State, schedule: Schedule, definition: Definition, now_ms: int) -> None:
+    schedules = state.of(Schedules)
+    is_retimed = schedule.definition.timing != definition.timing
+    schedule.definition = definition
+    if is_retimed:
         # Drop any postponed run, because it was due under the old timing.
         schedule.queued_ms, schedule.backlog = None, ()
         schedules.begin_anew(schedule, now_ms)
-    else:
-        if definition.catch_up is not CatchUp.ALL:
-            due_moments.drop_backlog(state, schedule)
-        schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
-    due_moments.happened(state, "schedule_changed", schedule)
-    return ScheduleChanged(schedule.name, is_new=known is None)
+        return
+    if definition.catch_up is not CatchUp.ALL:
+        due_moments.drop_backlog(state, schedule)
+    schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
 
 
 def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
