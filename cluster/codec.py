@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.new_task import (
     TypeOptions,
     values_of_extras,
     values_of_kind,
+    values_of_type_options,
 )
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
@@ -265,6 +266,11 @@ def _set_type_options(
     return SetTypeOptions(types, options, namespace)
 
 
+def _set_type_options_values(command: SetTypeOptions) -> tuple[Any, ...]:
+    rows = [values_of_type_options(options) for options in command.options]
+    return command.types, rows, command.namespace
+
+
 def _act_on_tasks(
     operation_id: str, action: str, wanted: tuple[Any, ...], *rest: str
 ) -> ActOnTasks:
@@ -386,6 +392,7 @@ _FILTER_FIELDS = TaskFilter._fields.index("error")
 _PACKERS = {command_type: (code, _values(command_type)) for code, command_type in OPS}
 _PACKERS[Submit] = (1, _submit_values)
 _PACKERS[SubmitEach] = (38, _submit_values)
+_PACKERS[SetTypeOptions] = (24, _set_type_options_values)
 _PACKERS[ActOnTasks] = (25, _act_on_tasks_values)
 _PACKERS[commands.Signed] = (35, _signed_values)
 _PACKERS[PutSchedule] = (26, _put_schedule_values)

@@ -25,8 +25,8 @@ from quorate.gateway.api.dashboard import add_dashboard
 from quorate.gateway.api.reports import add_reports
 from quorate.gateway.api.route import Streamer
 from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import Handler, exchange
 from quorate.gateway.server.listener import EDGE, Answerer, Edge, problems_told

@@ -13,9 +13,9 @@ from itertools import groupby
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Role
-from quorate.gateway.api import submit_groups
 from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.api.workers import complete_batch
+from quorate.gateway.resources import submit_groups
 from quorate.gateway.schema import bulk, problems, requests
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.calls import (

@@ -1,8 +1,8 @@
 """The records that describe a submitted task: its fields, options and deduplication settings.
 
-Plain data, like `model.py`. Logs and snapshots contain these records, so new fields must be added
-at the end. `values_of_kind` and `values_of_extras` omit the newer fields if none is set, so that
-older releases can read the records.
+Plain data, like `model.py`. Logs and snapshots contain these records. So a new option is added at
+the end of `Kind` or `Extras`, with a default that means "not set". The `values_of_…` functions omit
+newer fields that are not set, so that older releases can read the records.
 """
 
 from __future__ import annotations
@@ -60,15 +60,14 @@ class Kind(NamedTuple):
     namespace: str = DEFAULT_NAMESPACE
     # Older releases do not know the following fields, so `values_of_kind` omits them if unset.
     #
-    # A bit mask of the options that the submitter did not set. The bits are in the order of the
-    # option fields of `TypeOptions`.
+    # A bit mask of the options that the submitter did not set: see `LEFT_OUT_BITS`.
     left_out: int = 0
     # The handler parameter that receives the payload, if the submitter specified one.
     argument: str | None = None
     # The default metadata of the task type. It applies only if the task's `Extras.meta` is empty.
     meta: tuple[tuple[str, str], ...] = ()
-    # The values of `queue`, `priority`, `policy`, `requires` and `limits` as they were submitted.
-    # This is set only if the task type's default options have changed the record.
+    # The result of `replaceable_values` for the record as it was submitted. This is set only if the
+    # task type's default options have changed the record.
     submitted: tuple[Any, ...] | None = None
     schedule: str | None = None  # The schedule that submitted the tasks.
     tenant: str | None = None  # A queue is shared fairly between its tenants.
@@ -82,9 +81,7 @@ class Kind(NamedTuple):
     def of_plain(cls, values: Iterable[Any]) -> Kind:
         """Build a `Kind` from unpacked *values*, in which the policy is a plain tuple."""
         given: tuple[Any, ...] = cls(*values)
-        kind: Kind = _new(
-            cls, (*given[:_POLICY], _policy_of(given[_POLICY]), *given[_POLICY + 1 :])
-        )
+        kind: Kind = _new(cls, (*given[:POLICY], _policy_of(given[POLICY]), *given[POLICY + 1 :]))
         return kind
 
 
@@ -95,14 +92,34 @@ def _policy_of(values: tuple[Any, ...]) -> Policy:
     return Policy(max_attempts, Backoff(*backoff), *limits)
 
 
-_POLICY: Final = Kind._fields.index("policy")
-_KIND_FIELDS = 7  # The number of leading `Kind` fields that every release of Quorate can read.
-_LATER_DEFAULTS = Kind("", "")[_KIND_FIELDS:]
+POLICY: Final = Kind._fields.index("policy")
+_KIND_FIELDS: Final = 7  # The number of leading `Kind` fields that every release can read.
+KIND_FIELDS_V3: Final = 15  # The number of those that state machine version 3 has.
+_BLANK_KIND: Final = Kind("", "")
+_LATER_DEFAULTS: Final = _BLANK_KIND[_KIND_FIELDS:]
+
+
+def without_defaults(
+    values: tuple[Any, ...], defaults: tuple[Any, ...], *, keep: int
+) -> tuple[Any, ...]:
+    """Return *values* without the trailing ones that equal *defaults*, but at least *keep*."""
+    count = len(values)
+    while count > keep and values[count - 1] == defaults[count - 1]:
+        count -= 1
+    return values[:count]
 
 
 def values_of_kind(kind: Kind) -> tuple[Any, ...]:
     """The values to serialize. Older releases can read them if no newer field is set."""
-    return kind[:_KIND_FIELDS] if kind[_KIND_FIELDS:] == _LATER_DEFAULTS else kind
+    if kind[_KIND_FIELDS:] == _LATER_DEFAULTS:
+        return kind[:_KIND_FIELDS]
+    return without_defaults(kind, _BLANK_KIND, keep=KIND_FIELDS_V3)
+
+
+def replaceable_values(kind: Kind) -> tuple[Any, ...]:
+    """The values that the default options of a task type may replace."""
+    newer = without_defaults(kind, _BLANK_KIND, keep=KIND_FIELDS_V3)[KIND_FIELDS_V3:]
+    return kind.queue, kind.priority, kind.policy, kind.requires, kind.limits, *newer
 
 
 def kind_as_submitted(kind: Kind) -> tuple[Any, ...]:
@@ -110,18 +127,18 @@ def kind_as_submitted(kind: Kind) -> tuple[Any, ...]:
 
     They are compared to detect a repeated submission.
     """
-    values: tuple[Any, ...] = kind[:_KIND_FIELDS]
-    limits = kind.limits
-    if kind.submitted is not None:
-        *submitted, limits = kind.submitted
-        values = (kind.type, kind.content_type, *submitted, kind.namespace)
-    if kind.tenant is None and not limits and not kind.holds_key:
-        return values  # Match the result of older releases, which lack these three fields.
-    return *values, kind.tenant, limits, kind.holds_key
+    queue, priority, policy, requires, limits, *newer = kind.submitted or replaceable_values(kind)
+    values: tuple[Any, ...] = (kind.type, kind.content_type, queue, priority, policy, requires)
+    if kind.tenant is None and not limits and not kind.holds_key and not newer:
+        return *values, kind.namespace  # Match the result of releases that lack the other fields.
+    return *values, kind.namespace, kind.tenant, limits, kind.holds_key, *newer
 
 
 class TypeOptions(NamedTuple):
-    """A worker's default options for tasks of a type. None: no default."""
+    """A worker's default options for tasks of a type. None: no default.
+
+    Each option has the name of the field of `Kind` or `Policy` that it replaces.
+    """
 
     type: str
     queue: str | None = None
@@ -142,6 +159,17 @@ class TypeOptions(NamedTuple):
         if options.backoff is None:
             return options
         return options._replace(backoff=Backoff(*options.backoff))
+
+
+# The bit of each option in `Kind.left_out`.
+LEFT_OUT_BITS: Final = {name: 1 << place for place, name in enumerate(TypeOptions._fields[1:])}
+TYPE_OPTIONS_FIELDS_V3: Final = 11  # The number of fields that state machine version 3 has.
+_NO_TYPE_OPTIONS: Final = TypeOptions("")
+
+
+def values_of_type_options(options: TypeOptions) -> tuple[Any, ...]:
+    """The values to serialize. Older releases can read them if no newer field is set."""
+    return without_defaults(options, _NO_TYPE_OPTIONS, keep=TYPE_OPTIONS_FIELDS_V3)
 
 
 class UniqueAmong(StrEnum):
@@ -187,14 +215,18 @@ class Extras(NamedTuple):
 
 
 NO_EXTRAS = Extras()
-_EXTRAS_FIELDS = 3  # The number of leading `Extras` fields that every release of Quorate can read.
+_EXTRAS_FIELDS: Final = 3  # The number of leading `Extras` fields that every release can read.
+EXTRAS_FIELDS_V3: Final = 5  # The number of those that state machine version 3 has.
+_LATER_EXTRAS: Final = NO_EXTRAS[_EXTRAS_FIELDS:]
 
 
 def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
     """The values to serialize. Older releases can read them if no newer field is set."""
-    if extras is None or extras.key is not None or extras.unique is not None:
-        return extras
-    return extras[:_EXTRAS_FIELDS]
+    if extras is None:
+        return None
+    if extras[_EXTRAS_FIELDS:] == _LATER_EXTRAS:
+        return extras[:_EXTRAS_FIELDS]
+    return without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)
 
 
 class Idempotency(NamedTuple):

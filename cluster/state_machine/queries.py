@@ -16,7 +16,7 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.model import Lease, RaisedException, TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Policy, Unique
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Extras, Kind
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.durations import DurationsRow
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
@@ -45,9 +45,9 @@ class TaskView(NamedTuple):
     content_type: str
     queue: str
     priority: int
-    policy: Policy
-    requires: tuple[str, ...]
-    meta: tuple[tuple[str, str], ...]
+    kind: Kind  # This record and the next have all options of the task.
+    extras: Extras | None
+    meta: tuple[tuple[str, str], ...]  # The task's own metadata, or else that of its type.
     traceparent: str | None
     submitted_by: str | None
     status: TaskStatus
@@ -71,11 +71,6 @@ class TaskView(NamedTuple):
     exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
     code_version: str | None = None  # The version of the code that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
-    key: str | None = None
-    holds_key: bool = False  # Whether the task keeps its ordering key locked after it has failed.
-    tenant: str | None = None
-    limits: tuple[tuple[str, int], ...] = ()  # How many units of each limit the task uses.
-    unique: Unique | None = None
 
 
 class RunningTask(NamedTuple):

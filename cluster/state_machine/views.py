@@ -132,8 +132,8 @@ def task_view(state: State, task: Task) -> TaskView:
         content_type=kind.content_type,
         queue=kind.queue,
         priority=kind.priority,
-        policy=kind.policy,
-        requires=kind.requires,
+        kind=kind.plain,
+        extras=task.extras,
         meta=extras.meta or kind.meta,
         traceparent=extras.traceparent,
         submitted_by=extras.submitted_by,
@@ -158,11 +158,6 @@ def task_view(state: State, task: Task) -> TaskView:
         exceptions=run.exceptions,
         code_version=run.code_version,
         schedule=kind.schedule,
-        key=extras.key,
-        holds_key=kind.holds_key,
-        tenant=kind.tenant,
-        limits=kind.limits,
-        unique=extras.unique,
     )
 
 

@@ -22,12 +22,12 @@ from quorate.cluster.state_machine.events import EVENT_KINDS, Event, Position
 from quorate.cluster.state_machine.queries import Span
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
+from quorate.gateway.resources.task_options import check_name
 from quorate.gateway.schema import field_types, positions
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.positions import Place
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE
-from quorate.gateway.schema.request_bodies import check_name
 from quorate.gateway.schema.task_filters import QUEUE
 from quorate.gateway.server import streams
 from quorate.gateway.server.calls import HttpCall, header_of, weight

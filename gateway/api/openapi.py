@@ -17,14 +17,14 @@ from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.api.cluster_routes import STREAMS
 from quorate.gateway.api.route import Route, Stream
 from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.resources.submissions import HEADER, IDEMPOTENCY_KEY
+from quorate.gateway.resources.task_options import SUBMISSION
 from quorate.gateway.schema import queries, response_schemas
 from quorate.gateway.schema.bulk import LINES, VALUES_MAX
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.problems import CONTENT_TYPE, KINDS
-from quorate.gateway.schema.request_bodies import IDEMPOTENCY_KEY, SUBMISSION
 from quorate.gateway.schema.response_types import Answer
-from quorate.gateway.schema.submissions import HEADER
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX
 from quorate.gateway.wire.encoding import Format

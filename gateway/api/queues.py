@@ -24,12 +24,12 @@ from quorate.cluster.state_machine.queue_commands import (
 )
 from quorate.gateway.api import tasks
 from quorate.gateway.api.tasks import page
+from quorate.gateway.resources.task_options import check_name
 from quorate.gateway.schema import flow_control, queries, requests, response_sizes, serializers
 from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
 from quorate.gateway.schema.queries import FRESH
-from quorate.gateway.schema.request_bodies import check_name
 from quorate.gateway.server import turns
 from quorate.gateway.server.calls import Call, Reply
 from quorate.gateway.server.service import Service

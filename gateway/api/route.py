@@ -8,7 +8,8 @@ from typing import NamedTuple
 from aiohttp import web
 
 from quorate.gateway.access.roles import Role, Roles
-from quorate.gateway.schema import field_types, queries, request_bodies
+from quorate.gateway.resources.task_options import check_name
+from quorate.gateway.schema import field_types, queries
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.response_types import Answer
@@ -17,7 +18,7 @@ from quorate.gateway.server.service import Service
 
 Streamer = Callable[[web.Request, Service], Awaitable[web.StreamResponse]]
 
-_PATH = {"id": field_types.uuid, "name": request_bodies.check_name}
+_PATH = {"id": field_types.uuid, "name": check_name}
 
 
 class Told(NamedTuple):

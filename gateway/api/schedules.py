@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.schedules.commands import (
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ScheduleView
 from quorate.gateway.api.queues import name_of
 from quorate.gateway.api.tasks import submitted_reply
+from quorate.gateway.resources.task_options import rules_needed
 from quorate.gateway.schema import queries, requests, schedules
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
@@ -57,11 +58,14 @@ async def put(call: Call) -> Reply:
     """`PUT /schedules/{name}`: create or replace a schedule. The request is idempotent."""
     queries.nothing(call.query)
     name = name_of(call)
-    defaults = call.service.defaults
+    defaults, rules = call.service.defaults, call.service.rules
     # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
     request = await call.parse(
-        lambda body: schedules.put(body.value, name, defaults, body.written_in), is_slow=True
+        lambda body: schedules.put(body.value, name, defaults, body.written_in, rules=rules),
+        is_slow=True,
     )
+    if needed := rules_needed([request.command.definition], max(rules, SCHEDULES_FROM)):
+        await call.service.check_rules(*needed)
     command = cast("PutSchedule", await call.service.allowed(request.command))
     reading = FRESH if request.is_dry_run else STALE
     known = (await call.service.read(GetSchedule(name), reading)).value

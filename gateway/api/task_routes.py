@@ -11,6 +11,8 @@ from quorate.gateway.api import (
     tasks,
 )
 from quorate.gateway.api.route import Route, Told
+from quorate.gateway.resources.submissions import BATCH
+from quorate.gateway.resources.task_options import SUBMISSION
 from quorate.gateway.schema import (
     queries,
     request_bodies,
@@ -46,7 +48,7 @@ TASK_ROUTES: tuple[Route, ...] = (
             response_schemas.SUBMITTED_TASK,
             status=201,
             also=(200,),
-            body=request_bodies.SUBMISSION,
+            body=SUBMISSION,
             problems=_SUBMITTING,
         ),
         roles=(Role.SUBMIT,),
@@ -57,7 +59,7 @@ TASK_ROUTES: tuple[Route, ...] = (
             "Submit up to 1,000 tasks; either all are accepted or none.",
             response_schemas.TASK_IDS,
             status=201,
-            body=request_bodies.BATCH,
+            body=BATCH,
             problems=_SUBMITTING,
             takes_lines=True,
         ),

@@ -26,7 +26,6 @@ from quorate.cluster.state_machine.commands import (
     Submitted,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.queries import (
     DeadPage,
@@ -38,13 +37,13 @@ from quorate.cluster.state_machine.queries import (
     Timeline,
 )
 from quorate.gateway.access.scopes import unknown_task
-from quorate.gateway.schema import queries, requests, serializers, submissions
-from quorate.gateway.schema.flow_control import has_flow_control
+from quorate.gateway.resources import submissions
+from quorate.gateway.resources.task_options import rules_needed
+from quorate.gateway.schema import queries, requests, serializers
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE, Reading
-from quorate.gateway.schema.request_bodies import TASKS
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, tasks_fitting
 from quorate.gateway.server.calls import Call, Handler, Reply
 from quorate.gateway.server.service import Service
@@ -299,7 +298,7 @@ async def submit_batch(call: Call) -> Reply:
         lambda body: submissions.new_tasks(
             body.value, headers, defaults, body.written_in, rules=rules
         ),
-        many=TASKS.name,
+        many=submissions.TASKS.name,
     )
     committed = await _submitted(call.service, tasks)
     task_ids = [submitted.task_id for submitted in committed.reply.tasks]
@@ -308,8 +307,8 @@ async def submit_batch(call: Call) -> Reply:
 
 async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
     """Submit the tasks. Equal data in another encoding counts as the same data."""
-    if service.rules < FLOW_CONTROL_FROM and any(map(has_flow_control, tasks)):
-        await service.check_rules(FLOW_CONTROL_FROM, "keys, tenants, limits and unique tasks")
+    if needed := rules_needed(tasks, service.rules):
+        await service.check_rules(*needed)
     try:
         return await service.propose(Submit(tasks))
     except Problem as problem:

@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.permits import is_for_all_queues
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.schema import queries, requests, serializers, worker_bodies
+from quorate.gateway.schema.field_types import number
 from quorate.gateway.schema.outcomes import read_headers, write_headers
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import turns
@@ -51,8 +52,8 @@ async def register(call: Call) -> Reply:
     lease_ms = round(call.service.lease_seconds * 1000)
     registered = {
         "worker_id": committed.reply.worker_id,
-        "lease_seconds": serializers.number(lease_ms),
-        "heartbeat_seconds": serializers.number(lease_ms // HEARTBEATS_PER_LEASE),
+        "lease_seconds": number(lease_ms),
+        "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
     }
     headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}
     return Reply(registered, 201, headers)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from multidict import CIMultiDictProxy
 
+from quorate.gateway.resources.submissions import HEADER
 from quorate.gateway.schema.bulk import decode_bulk
 from quorate.gateway.schema.retry_safety import Retry, is_call_repeatable, retry_of
-from quorate.gateway.schema.submissions import HEADER
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 
 

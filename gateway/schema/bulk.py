@@ -14,8 +14,8 @@ from itertools import islice
 
 import msgpack
 
+from quorate.gateway.resources.submissions import BATCH_TASKS_MAX
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.request_bodies import BATCH_TASKS_MAX
 from quorate.gateway.wire import pieces
 from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 

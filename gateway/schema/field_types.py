@@ -141,6 +141,13 @@ def thousandths(least: float, most: float) -> Check[int]:
     return Check(read, {"type": "number", "minimum": least, "maximum": most})
 
 
+def number(stored: int | None) -> int | float | None:
+    """The inverse of `thousandths`: an integer if the number is whole, else a float."""
+    if stored is None:
+        return None
+    return stored // 1000 if stored % 1000 == 0 else stored / 1000
+
+
 wait_seconds = thousandths(0, 1e12)  # `requests.py` caps the wait at one minute.
 
 
@@ -183,10 +190,14 @@ def string_map(
             raise refused("must be an object of strings")
         if len(value) > entries_max:
             raise refused(f"must have at most {entries_max} members, has {len(value)}")
-        return tuple(
-            (each("", check_name, member), each(f".{member[:64]}", check_text, content))
-            for member, content in sorted(value.items())
-        )
+        pairs = sorted(value.items())
+        for member, content in pairs:
+            is_text = type(member) is str and type(content) is str
+            # The checks are slower than these conditions, but their errors say what is wrong.
+            if not is_text or len(member) > name_characters_max or len(content) > characters_max:
+                each("", check_name, member)
+                each(f".{member[:64]}", check_text, content)
+        return tuple(pairs)
 
     names = {"propertyNames": check_name.schema, "maxProperties": entries_max}
     return Check(read, {"type": "object", "additionalProperties": check_text.schema, **names})

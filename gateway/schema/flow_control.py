@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.records.settings import (
     WEIGHT_MAX,
     LimitSettings,
     QueueSettings,
     Rate,
 )
+from quorate.gateway.resources.task_options import SECONDS_MAX, check_tenant
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Schema
 from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.request_bodies import SECONDS_MAX, check_tenant
 
 COUNT_MAX = 1_000_000
 LENGTH_MAX = 1_000_000_000
@@ -106,13 +105,6 @@ LIMIT_SETTINGS = Shape(
         ]
     },
 )
-
-
-def has_flow_control(new: NewTask) -> bool:
-    """Whether the task uses flow control: a key, a tenant, limits or the `unique` option."""
-    kind, extras = new.kind, new.extras or NO_EXTRAS
-    is_in_kind = kind.tenant is not None or bool(kind.limits)
-    return is_in_kind or extras.key is not None or extras.unique is not None
 
 
 def queue_settings(body: object) -> QueueSettings:

@@ -21,10 +21,10 @@ from quorate.cluster.state_machine.scheduling.workers import (
 from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_RETRIED_FROM
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
+from quorate.gateway.resources.submissions import bounded, type_options_of
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema import request_bodies, worker_bodies
 from quorate.gateway.schema.fields import Members
-from quorate.gateway.schema.submissions import bounded, type_options_of
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id
 
@@ -81,7 +81,7 @@ def register(body: object, standard: SubmitDefaults, *, node: str, rules: int = 
     named = members.get(worker_bodies.OPTIONS, None)
     if named is None:
         return Registration(session, None)
-    options = tuple(type_options_of(type_, each, standard) for type_, each in named.items())
+    options = tuple(type_options_of(type_, each, standard, rules) for type_, each in named.items())
     return Registration(session, SetTypeOptions(types, options))
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.queries import Progress, QueueView, TaskView
+from quorate.gateway.wire.encoding import pack
 
 # The maximum size of a response before encoding. Once encoded, such a response still fits into the
 # message size limit of 16 MiB.
@@ -59,14 +60,9 @@ def _lease_bytes_max(lease: Lease, progress: Progress | None) -> int:
 def _task_bytes_max(task: TaskView) -> int:
     exceptions = [description for _, _, description, _ in task.exceptions]
     stored = (task.payload, task.progress, task.result, *exceptions)
-    texts = (
-        *(task.type, task.error or "", task.waiting_detail or "", task.key or ""),
-        *(task.tenant or "", *task.requires, *(name for name, _ in task.limits)),
-    )
     return (
         _AROUND_BYTES_MAX
-        + sum(map(_text_bytes_max, texts))
-        + _map_bytes_max(task.meta)
+        + len(pack((task.kind, task.extras, task.error, task.waiting_detail)))
         + sum(map(_stored_bytes, stored))
     )
 

@@ -8,19 +8,18 @@ from typing import NamedTuple
 
 from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.queries import ScheduleView
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
-from quorate.gateway.schema import field_types, submissions, timestamps
-from quorate.gateway.schema.field_types import Check
+from quorate.gateway.resources import submissions, task_options
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.task_options import SCHEDULED_TASK, SECONDS_MAX
+from quorate.gateway.schema import field_types, timestamps
+from quorate.gateway.schema.field_types import Check, number
 from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.request_bodies import DELAY_SECONDS_MAX, KEY, KEY_ON_FAILURE, SUBMISSION
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, fitting_count
-from quorate.gateway.schema.serializers import backoff, number, unique
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format, Stored
 from quorate.gateway.wire.ids import new_id
 
@@ -76,21 +75,12 @@ CRON = Field(
 )
 EVERY = Field(
     "every",
-    field_types.thousandths(_EVERY_SECONDS_MIN, DELAY_SECONDS_MAX),
+    field_types.thousandths(_EVERY_SECONDS_MIN, SECONDS_MAX),
     "Interval between runs in seconds, as an alternative to `cron`. Intervals are counted from "
     "`starts_at` or, without it, from the Unix epoch.",
 )
 TIMEZONE = Field(
     "timezone", Check(_read_zone, _zone_text.schema), "Time zone of `cron`.", default="UTC"
-)
-# Task fields that schedules do not accept. `unique_key` is excluded because only its digest is
-# stored, so the API could not return the key with the schedule.
-_NOT_IN_SCHEDULES = ("id", "delay", "run_at", "idempotency_key", "unique_key")
-SCHEDULED_TASK = Shape(
-    "ScheduledTask",
-    *(field for field in SUBMISSION.fields if field.name not in _NOT_IN_SCHEDULES),
-    what="the task",
-    only_with={KEY_ON_FAILURE.name: KEY.name},
 )
 TASK = Field("task", SCHEDULED_TASK.nested(), "The task to submit.", is_required=True)
 OVERLAP = Field(
@@ -147,7 +137,9 @@ class Request(NamedTuple):
     is_dry_run: bool
 
 
-def put(body: object, name: str, standard: SubmitDefaults, written_in: Format) -> Request:
+def put(
+    body: object, name: str, standard: SubmitDefaults, written_in: Format, *, rules: int = 0
+) -> Request:
     """The schedule that a body describes, with defaults filled in.
 
     Raises:
@@ -157,9 +149,7 @@ def put(body: object, name: str, standard: SubmitDefaults, written_in: Format) -
     _check_timing(members)
     members.close()
     where = f"{TASK.name}."
-    # A cluster that supports schedules runs at least state machine version `SCHEDULES_FROM`, so
-    # the task may use any field that this version supports.
-    rules = SCHEDULES_FROM
+    rules = max(rules, SCHEDULES_FROM)  # A cluster with an earlier version refuses the schedule.
     task = submissions.scheduled_task(members[TASK], standard, written_in, rules, where=where)
     timing = Timing(
         cron=members.get(CRON, ()),
@@ -239,35 +229,8 @@ def schedule(view: ScheduleView) -> dict[str, object]:
 def _task(definition: Definition) -> dict[str, object]:
     """The task, without the options that were omitted."""
     kind = definition.kind
-    policy = kind.policy
-    extras = definition.extras or NO_EXTRAS
-    # The order must match `TYPE_OPTIONS`, because the bits of `left_out` use that order.
-    options = {
-        "queue": kind.queue,
-        "priority": kind.priority,
-        "max_attempts": policy.max_attempts,
-        "backoff": backoff(policy.backoff),
-        "timeout": number(policy.timeout_ms),
-        "ttl": number(policy.ttl_ms),
-        "retention": number(policy.retention_ms),
-        "requires": list(kind.requires),
-        "meta": dict(extras.meta),
-        "limits": dict(kind.limits),
-    }
-    given = {
-        name: value
-        for place, (name, value) in enumerate(options.items())
-        if not kind.left_out >> place & 1
-    }
-    others = {
-        "argument": kind.argument,
-        "key": extras.key,
-        "key_on_failure": "hold" if kind.holds_key else None,
-        "tenant": kind.tenant,
-        "unique": unique(extras.unique),
-    }
-    given |= {name: value for name, value in others.items() if value is not None}
-    return {"type": kind.type, "data": Stored(definition.payload, kind.content_type), **given}
+    data = Stored(definition.payload, kind.content_type)
+    return {"type": kind.type, "data": data, **task_options.given(definition)}
 
 
 def is_unplanned(view: ScheduleView) -> bool:

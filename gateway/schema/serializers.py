@@ -5,7 +5,7 @@ Times are RFC 3339 in UTC with milliseconds, durations are seconds, fractions ar
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from quorate.cluster.histogram import Distribution
@@ -13,7 +13,6 @@ from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.status import ClusterStatus, MemberStatus, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Backoff, Unique, UniqueAmong
 from quorate.cluster.state_machine.queries import (
     FailureGroup,
     OperationView,
@@ -24,7 +23,9 @@ from quorate.cluster.state_machine.queries import (
     WorkerView,
 )
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
+from quorate.gateway.resources import task_options
 from quorate.gateway.schema import positions, timestamps, trace_context
+from quorate.gateway.schema.field_types import number
 from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
 
 PerSecond = Callable[[str, str], float | None]
@@ -37,18 +38,10 @@ def task(view: TaskView) -> dict[str, object]:
         "id": view.id,
         "type": view.type,
         "data": Stored(view.payload, view.content_type),
-        "queue": view.queue,
-        "priority": view.priority,
         "status": view.status.value,
         "attempts": view.attempts,
         "deliveries": view.deliveries,
-        "max_attempts": view.policy.max_attempts,
-        "backoff": backoff(view.policy.backoff),
-        "timeout": number(view.policy.timeout_ms),
-        "ttl": number(view.policy.ttl_ms),
-        "retention": number(view.policy.retention_ms),
-        "requires": list(view.requires),
-        "meta": dict(view.meta),
+        **task_options.returned(view),
         "traceparent": parent,
         "tracestate": state,
         "submitted_by": view.submitted_by,
@@ -68,19 +61,7 @@ def task(view: TaskView) -> dict[str, object]:
         "waiting_for": view.waiting_for,
         "waiting_detail": view.waiting_detail,
         "schedule": view.schedule,
-        "key": view.key,
-        "key_on_failure": None if view.key is None else "hold" if view.holds_key else "continue",
-        "tenant": view.tenant,
-        "limits": dict(view.limits),
-        "unique": unique(view.unique),
     }
-
-
-def unique(view: Unique | None) -> str | float | None:
-    """Convert a task's uniqueness setting back to the value of the API field `unique`."""
-    if view is None:
-        return None
-    return number(view.period_ms) if view.among is UniqueAmong.RECENT else view.among.value
 
 
 def leases(given: Iterable[Lease], progress: Iterable[Progress]) -> list[dict[str, object]]:
@@ -277,13 +258,6 @@ def _events_of_entry(view: EntryView) -> list[dict[str, object]] | None:
     return events
 
 
-def number(thousandths: int | None) -> int | float | None:
-    """*thousandths* divided by 1,000: an integer if it is whole, else a float."""
-    if thousandths is None:
-        return None
-    return thousandths // 1000 if thousandths % 1000 == 0 else thousandths / 1000
-
-
 def _member(member: MemberStatus) -> dict[str, object]:
     return {
         "id": member.id,
@@ -299,16 +273,6 @@ def _member(member: MemberStatus) -> dict[str, object]:
 
 def _seconds(measured: float | None) -> float | None:
     return None if measured is None else round(measured, 3)
-
-
-def backoff(delays: Backoff) -> Mapping[str, object]:
-    """The delays between attempts."""
-    return {
-        "initial": number(delays.initial_ms),
-        "multiplier": number(delays.multiplier_thousandths),
-        "max": number(delays.max_ms),
-        "jitter": number(delays.jitter_thousandths),
-    }
 
 
 def _outcome(payload: bytes | None, content_type: str | None) -> object:

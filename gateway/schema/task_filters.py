@@ -11,10 +11,10 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.gateway.schema import field_types, request_bodies, timestamps, worker_bodies
+from quorate.gateway.resources.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.gateway.schema import field_types, timestamps, worker_bodies
 from quorate.gateway.schema.field_types import Check, Schema
 from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.request_bodies import check_name, check_type
 from quorate.gateway.wire.ids import new_id
 
 META_ENTRIES_MAX = 16
@@ -105,8 +105,8 @@ ERROR = Field(
 )
 _DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
 SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
-TENANT = Field("tenant", request_bodies.TENANT.check, "Only tasks of this tenant.")
-KEY = Field("key", request_bodies.KEY.check, "Only tasks with this key.")
+TENANT = Field("tenant", check_tenant, "Only tasks of this tenant.")
+KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
 _RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY)
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.

@@ -10,24 +10,15 @@ import msgpack
 
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
-from quorate.gateway.schema import field_types
-from quorate.gateway.schema.fields import Field, Shape
-from quorate.gateway.schema.request_bodies import (
-    BACKOFF,
-    LIMITS,
-    MAX_ATTEMPTS,
-    META,
-    PRIORITY,
-    QUEUE,
-    REQUIRES,
-    RETENTION,
-    TIMEOUT,
-    TTL,
+from quorate.gateway.resources.task_options import (
+    OPTIONS_OF_TYPE,
     check_name,
     check_tags,
-    check_token,
     check_type,
 )
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.request_bodies import check_token
 
 # The highest sequence number (epoch) that a worker's offer of slots may have. The gateway doubles
 # this number before passing it to the state machine.
@@ -67,16 +58,6 @@ CHILD_PROCESSES = Field(
     "Whether all handlers run in child processes. If so, a task is suspected of crashing this "
     "worker only when it has lost five workers in a row, instead of two.",
     default=False,
-)
-# Options that a task type can have, in the order of the state machine's `TypeOptions`.
-TYPE_OPTIONS = (
-    *(QUEUE, PRIORITY, MAX_ATTEMPTS, BACKOFF, TIMEOUT, TTL, RETENTION, REQUIRES, META),
-    LIMITS,
-)
-OPTIONS_OF_TYPE = Shape(
-    "TypeOptions",
-    *(Field(field.name, field.check, field.says) for field in TYPE_OPTIONS),
-    what="the options of a type",
 )
 OPTIONS = Field(
     "options",

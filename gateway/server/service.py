@@ -26,11 +26,11 @@ from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.delivery.type_options import StatedOptions
 from quorate.gateway.delivery.worker_push import Sessions
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.positions import mark_of
 from quorate.gateway.schema.problems import Problem, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server import turns
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder

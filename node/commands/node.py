@@ -12,7 +12,7 @@ from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.settings import ELECTION_SECONDS, LOG_BYTES, SCRUB_SECONDS, ReplicaSettings
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.node.backups import BackupSettings
 from quorate.node.commands.backup_options import backup_options
 from quorate.node.commands.options import (

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
+from quorate.gateway.resources.task_options import STORED
 from quorate.gateway.schema import serializers
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.commands.batches import batches
@@ -33,12 +34,8 @@ from quorate.node.terminal import echo
 LOOKUPS_MAX = 200  # How many tasks are looked up in the cluster at a time.
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"
-# The fields of a task that are also fields of a submission. `unique` is not among them, because
-# only a digest of its key is stored.
-_COPIED = (
-    *("id", "type", "queue", "priority", "run_at", "max_attempts", "backoff", "timeout", "ttl"),
-    *("retention", "requires", "meta", "key", "key_on_failure", "tenant", "limits"),
-)
+# `unique` is not copied, because only a digest of its key is stored.
+_COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name != "unique"))
 
 
 @click.command()
@@ -140,5 +137,5 @@ def _submission(machine: StateMachine, task: Task) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
     shown = serializers.task(view) | {"argument": task.kind.argument}
-    options = {name: shown[name] for name in (*_COPIED, "argument") if shown[name] is not None}
+    options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
     return options | {"data": decode_stored(view.payload, view.content_type)}

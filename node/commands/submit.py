@@ -15,13 +15,13 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission
-from quorate.gateway.schema.request_bodies import ATTEMPTS_MAX, DELAY_SECONDS_MAX
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
-from quorate.node.commands.options import Number, client_options, share
+from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable
+from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.terminal import echo
 
@@ -39,62 +39,7 @@ class NotTaken(Exception):
     help="Submit the tasks in this JSON file. With TYPE, submit one task for each row of a CSV"
     " file. Use '-' to read standard input.",
 )
-@click.option("--queue", help="Queue to submit to.")
-@click.option("--priority", help="low, normal, high, critical, or 0 to 9; 9 runs first.")
-@click.option(
-    "--delay", type=Number(0, DELAY_SECONDS_MAX), help="Seconds to wait before the first attempt."
-)
-@click.option(
-    "--run-at",
-    metavar="TIME",
-    help="Earliest time at which the task may start, for example 2030-01-31T12:00:00+01:00.",
-)
-@click.option(
-    "--max-attempts",
-    type=click.IntRange(1, ATTEMPTS_MAX),
-    help="Number of attempts before the task fails.",
-)
-@click.option(
-    "--timeout", type=Number(0.001, DELAY_SECONDS_MAX), help="Seconds that one attempt may take."
-)
-@click.option(
-    "--id", "task_id", help="UUID for the task; submitting the same id again creates no new task."
-)
-@click.option(
-    "--idempotency-key",
-    help="Submitting the same key again (within 24 hours, by default) creates no new task.",
-)
-@click.option("--key", help="Tasks of a queue that have the same key run one at a time, in order.")
-@click.option(
-    "--key-on-failure",
-    type=click.Choice(["continue", "hold"]),
-    help="If all attempts of this task fail, later tasks with the same key either run (continue)"
-    " or wait (hold).",
-)
-@click.option(
-    "--tenant",
-    help="Tenant of the task, for example a customer; a queue starts the tasks of its tenants in"
-    " rotation.",
-)
-@click.option(
-    "--limit",
-    "limits",
-    type=share,
-    metavar="NAME[=N]",
-    multiple=True,
-    help="A shared limit (see `quorate limits`) of which the task uses N units, by default 1; can"
-    " be repeated.",
-)
-@click.option(
-    "--unique",
-    metavar="waiting|unfinished|SECONDS",
-    help="Create no task if an equal task is waiting or unfinished, or was submitted in the last"
-    " SECONDS.",
-)
-@click.option(
-    "--unique-key",
-    help="With --unique, tasks count as equal if they have this key, even if their data differs.",
-)
+@task_flags
 @wait_options(
     help="Wait for the task to end and print its result; exit with 1 if it did not succeed."
 )
@@ -104,7 +49,6 @@ def submit(
     type_: str | None,
     data: str | None,
     batch: IO[bytes] | None,
-    task_id: str | None,
     waits: bool,
     wait_timeout: float | None,
     url: str,
@@ -121,9 +65,9 @@ def submit(
               quorate submit invoice --batch customers.csv
     """
     waits = waits or wait_timeout is not None
-    chosen = _chosen(options)
+    chosen = chosen_options(options)
     if batch is not None:
-        if data is not None or task_id is not None or waits or "idempotency_key" in chosen:
+        if data is not None or waits or chosen.keys() & {"id", "idempotency_key"}:
             raise click.UsageError(
                 "--batch cannot be combined with JSON, --id, --idempotency-key or --wait"
             )
@@ -131,8 +75,6 @@ def submit(
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
-    if task_id is not None:
-        chosen["id"] = task_id
     submission = Submission(type_, _parse(data), **chosen)
 
     async def work(client: Client) -> int:
@@ -146,25 +88,6 @@ def submit(
         return _show_end(task, wants_json=wants_json)
 
     return with_client(url, patience, work)
-
-
-def _chosen(options: Object) -> Object:
-    """Convert the task options that the user set to arguments for `Submission`."""
-    chosen = {name: value for name, value in options.items() if value not in (None, ())}
-    if "priority" in chosen and chosen["priority"].isdecimal():
-        chosen["priority"] = int(chosen["priority"])
-    if "limits" in chosen:
-        chosen["limits"] = dict(chosen["limits"])
-    if "unique" in chosen and chosen["unique"][:1].isdecimal():
-        chosen["unique"] = _seconds(chosen["unique"])
-    return chosen
-
-
-def _seconds(written: str) -> float:
-    try:
-        return float(written)
-    except ValueError:
-        raise click.BadParameter(f"{written} is not a number", param_hint="--unique") from None
 
 
 def _tasks_in(file: IO[bytes], type_: str | None, chosen: Object) -> Iterator[PlacedTask]:

@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.gate import Gate
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.portal import Portal
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings

@@ -24,12 +24,12 @@ from quorate.django.interface import (
     normalize_json,
     task_enqueued,
 )
-from quorate.django.results import Runs, as_submitted, only_run, result_of, runs_from
-from quorate.django.task import OPTIONS, QuorateTask, mistakes_in, options_of, submission_of
+from quorate.django.results import UNREAD, Runs, as_submitted, only_run, result_of, runs_from
+from quorate.django.task import BACKEND_OPTIONS, QuorateTask, mistakes_in, options_of, submission_of
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.errors import TaskUnknown
 from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.schema.request_bodies import SECONDS_MAX
+from quorate.gateway.resources.task_options import SECONDS_MAX
 
 DEFAULT_URL = "http://127.0.0.1:5000"
 PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
@@ -81,7 +81,7 @@ class QuorateBackend(BaseTaskBackend):
         data = normalize_json({"args": args, "kwargs": kwargs})
         check_arguments(task, data["args"], data["kwargs"])
         submission = submission_of(task, data, self.options)
-        stored = self.client.call("submit", submission.body())
+        stored = {**UNREAD, "data": data, **self.client.call("submit", submission.body())}
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -110,13 +110,13 @@ class QuorateBackend(BaseTaskBackend):
 
     def check(self, **_kwargs: Any) -> list[checks.CheckMessage]:
         """Check the settings, without a connection to the cluster."""
-        known = {"url", "patience", *OPTIONS}
+        known = {"url", "patience", *BACKEND_OPTIONS}
         mistakes = [
             f"{name} is not an option; the options are: {', '.join(sorted(known))}"
             for name in self.options.keys() - known
         ]
         mistakes += mistakes_in(
-            {name: self.options[name] for name in self.options.keys() & OPTIONS}
+            {name: self.options[name] for name in self.options.keys() & BACKEND_OPTIONS}
         )
         patience = self.options.get("patience", PATIENCE_SECONDS)
         if not isinstance(patience, int | float) or not 0 <= patience <= SECONDS_MAX:

@@ -24,6 +24,13 @@ _FINISHED: Mapping[str, Any] = {
 _STATUSES: Mapping[str, Any] = {**_FINISHED, "processing": TaskResultStatus.RUNNING}
 # The exception class to report to Django for a task that was cancelled or has expired.
 _ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired"}
+# Completes the response to a submission if it has only an id and a status. That happens if it
+# repeats a task that was removed, or if the node could not read the task in time.
+UNREAD: Stored = {
+    **dict.fromkeys(("created_at", "started_at", "finished_at", "worker_id", "result", "error")),
+    "attempts": 0,
+    "exceptions": [],
+}
 
 
 class Runs(NamedTuple):

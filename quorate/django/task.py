@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Self, cast
+from typing import Any, Literal, Self, cast
 
 from django.utils import timezone
 
@@ -16,15 +16,18 @@ from quorate.gateway.client.submissions import (
     Backoff,
     Submission,
     SubmitOptions,
-    TaskOptions,
     requested,
 )
-from quorate.gateway.schema.field_types import Invalid
+from quorate.gateway.resources.task_options import OF_TYPE, OF_USERS
+from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.timestamps import Duration
-from quorate.gateway.schema.worker_bodies import OPTIONS_OF_TYPE
 
-# Quorate's task options, except `queue` and `priority`, for which Django has its own fields.
-OPTIONS = TaskOptions.__annotations__.keys() - {"queue", "priority"}
+# Django has its own fields for these, and its backends choose the id.
+_NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id"}
+OPTIONS = {option.name for option in OF_USERS} - _NOT_OFFERED
+BACKEND_OPTIONS = {option.name for option in OF_TYPE} - _NOT_OFFERED  # Defaults for all tasks.
+# A task's definition may have an option that needs another, which only `using` adds.
+_DEFINITION = Shape("DjangoTask", *OF_USERS)
 PRIORITY_ENTRY = "django_priority"  # The `meta` key that stores the original Django priority.
 
 
@@ -39,6 +42,13 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     retention: Duration | None = None
     requires: Sequence[str] | None = field(default=None, hash=False)
     meta: Mapping[str, str] | None = field(default=None, hash=False)
+    limits: Mapping[str, int] | None = field(default=None, hash=False)
+    idempotency_key: str | None = None
+    key: str | None = None
+    key_on_failure: Literal["continue", "hold"] | None = None
+    tenant: str | None = None
+    unique: Literal["waiting", "unfinished"] | Duration | None = None
+    unique_key: str | None = None
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with the given options changed, which may be Django's or Quorate's."""
@@ -55,7 +65,7 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
     # A task that was defined for another backend does not have these attributes.
     own = {name: getattr(task, name, None) for name in OPTIONS}
     options = {
-        **{name: value for name, value in defaults.items() if name in OPTIONS},
+        **{name: value for name, value in defaults.items() if name in BACKEND_OPTIONS},
         **{name: value for name, value in own.items() if value is not None},
         "queue": task.queue_name,
         "priority": as_quorate_priority(task.priority),
@@ -65,11 +75,7 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
 
 def mistakes_in(options: Mapping[str, Any]) -> list[str]:
     """Return a message for each invalid option. *options* uses Quorate's option names."""
-    try:
-        OPTIONS_OF_TYPE.read(requested(options)).end()
-    except Invalid as error:
-        return [f"{path.removeprefix('.')} {message}" for path, message in error.errors]
-    return []
+    return [f"{name} {message}" for name, message in _DEFINITION.read(requested(options)).errors]
 
 
 def submission_of(

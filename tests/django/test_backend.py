@@ -7,7 +7,8 @@ import socket
 import subprocess
 import sys
 from datetime import datetime, timedelta
-from typing import Any
+from inspect import get_annotations
+from typing import Any, get_type_hints
 
 import pytest
 from django.conf import settings
@@ -26,7 +27,8 @@ from quorate.django.interface import (
     task_backends,
     task_enqueued,
 )
-from quorate.django.task import as_quorate_priority
+from quorate.django.task import OPTIONS, QuorateTask, as_quorate_priority
+from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.testing.cluster import MemoryCluster
 
 
@@ -66,6 +68,49 @@ def test_an_option_out_of_its_limits_is_refused() -> None:
         InvalidTask, match="pack: max_attempts must be an integer from 1 to 1000, not 0"
     ):
         tasks.pack.using(max_attempts=0)
+
+
+def test_a_task_is_enqueued_with_flow_control(shop):
+    options = {"key": "a", "key_on_failure": "hold", "tenant": "acme", "limits": {"db": 2}}
+
+    result = tasks.pack.using(**options, unique=timedelta(minutes=1)).enqueue("tea")
+
+    with BlockingClient(shop.url) as client:
+        assert client.task(result.id).items() >= (options | {"unique": 60}).items()
+
+
+@pytest.mark.usefixtures("shop")
+def test_a_duplicate_returns_the_result_of_the_earlier_task():
+    task = tasks.pack.using(unique=60, unique_key="box")
+
+    first, second = task.enqueue("tea"), task.enqueue("milk")
+
+    assert (second.id, second.args) == (first.id, ["tea"])
+
+
+def test_a_task_that_was_removed_can_be_enqueued_again_with_its_idempotency_key(shop):
+    task = tasks.pack.using(idempotency_key="tea", run_after=timedelta(days=1))
+    first = task.enqueue("tea")
+    with BlockingClient(shop.url) as client:
+        client.cancel(first.id)
+        client.call("delete_tasks", {"status": "cancelled"})
+        with pytest.raises(TaskResultDoesNotExist):
+            first.refresh()
+
+    second = task.enqueue("tea")
+
+    assert (second.id, second.args) == (first.id, ["tea"])
+
+
+def test_a_definition_may_have_an_option_whose_key_comes_later():
+    assert tasks.pack.using(key_on_failure="hold").using(key="a").key_on_failure == "hold"
+
+
+def test_the_task_class_has_each_option_with_the_type_that_the_client_declares():
+    declared = get_type_hints(SubmitOptions)
+    added = get_annotations(QuorateTask, eval_str=True)
+
+    assert added == {name: declared[name] | None for name in OPTIONS}
 
 
 def test_an_unreachable_cluster_is_an_error() -> None:

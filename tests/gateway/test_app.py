@@ -14,7 +14,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.queries import Count
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.ids import new_id
 

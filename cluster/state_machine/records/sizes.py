@@ -19,7 +19,15 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     Worker,
 )
-from quorate.cluster.state_machine.new_task import Extras, Kind, NewTask, TypeOptions
+from quorate.cluster.state_machine.new_task import (
+    EXTRAS_FIELDS_V3,
+    KIND_FIELDS_V3,
+    TYPE_OPTIONS_FIELDS_V3,
+    Extras,
+    Kind,
+    NewTask,
+    TypeOptions,
+)
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
 TEXT_BYTES: Final = 56  # Overhead of a string.
@@ -106,7 +114,18 @@ def extras_bytes(extras: Extras) -> int:
         size += KEYED_BYTES + text_bytes(extras.key)
     if extras.unique is not None:
         size += UNIQUE_BYTES
-    return size + pairs_bytes(extras.meta)
+    return size + pairs_bytes(extras.meta) + values_bytes(extras[EXTRAS_FIELDS_V3:])
+
+
+def values_bytes(values: tuple[object, ...]) -> int:
+    """Size of the strings in *values* and in its tuples. An option that is not set has none."""
+    size = 0
+    for value in values:
+        if isinstance(value, str):
+            size += text_bytes(value)
+        elif isinstance(value, tuple):
+            size += values_bytes(value)
+    return size
 
 
 def pairs_bytes(pairs: tuple[tuple[str, str], ...]) -> int:
@@ -154,14 +173,20 @@ def kind_bytes(kind: Kind) -> int:
 
 def words_bytes(kind: Kind) -> int:
     """Size of the strings in a `Kind` record."""
-    words = (kind.type, kind.content_type, kind.queue, kind.namespace, *kind.requires)
-    return sum(map(text_bytes, words)) + pairs_bytes(kind.meta)
+    words: tuple[object, ...] = (
+        kind.type,
+        kind.content_type,
+        kind.queue,
+        kind.namespace,
+        *kind.requires,
+    )
+    return values_bytes(words + kind[KIND_FIELDS_V3:]) + pairs_bytes(kind.meta)
 
 
 def type_options_bytes(options: TypeOptions) -> int:
     """Size of the default options of a task type."""
-    words = (options.type, options.queue, *(options.requires or ()))
-    return TYPE_OPTIONS_BYTES + sum(map(text_bytes, words)) + pairs_bytes(options.meta or ())
+    words = (options.type, options.queue, options.requires, options[TYPE_OPTIONS_FIELDS_V3:])
+    return TYPE_OPTIONS_BYTES + values_bytes(words) + pairs_bytes(options.meta or ())
 
 
 def worker_bytes(worker: Worker) -> int:

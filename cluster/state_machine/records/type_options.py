@@ -8,15 +8,32 @@ recognized even if the options have changed since.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
-from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy, TypeOptions
+from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
+    POLICY,
+    Kind,
+    NewTask,
+    Policy,
+    TypeOptions,
+    replaceable_values,
+)
 from quorate.cluster.state_machine.records import sizes
 
 # The memory limit for the options of all types together. If it is exceeded, the oldest options are
 # removed.
 BYTES_MAX = 8 << 20
-QUEUE_LEFT_OUT = 1  # The bit of `Kind.left_out` which says that no queue was given.
+QUEUE_LEFT_OUT: Final = LEFT_OUT_BITS["queue"]
+
+# For each option of a type: its bit, whether `Policy` stores it, and its index in that record.
+_PLACES: Final = [
+    (bit, True, Policy._fields.index(name))
+    if name in Policy._fields
+    else (bit, False, Kind._fields.index(name))
+    for name, bit in LEFT_OUT_BITS.items()
+]
+_SUBMITTED: Final = Kind._fields.index("submitted")
 
 _new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -88,21 +105,14 @@ def _with_options(kind: Kind, options: TypeOptions) -> Kind:
 
     If no value changes, the result is *kind* itself rather than a copy.
     """
-    given: tuple[Any, ...] = (kind.queue, kind.priority, *kind.policy, kind.requires, kind.meta)
-    given += (kind.limits,)
-    values: list[Any] = [
-        own if common is None or not kind.left_out >> place & 1 else common
-        for place, (own, common) in enumerate(zip(given, options[1:], strict=True))
-    ]
-    if tuple(values) == given:
+    values: list[Any] = list(kind)
+    policy: list[Any] = list(kind.policy)
+    for (bit, is_in_policy, place), value in zip(_PLACES, options[1:], strict=True):
+        if value is not None and kind.left_out & bit:
+            (policy if is_in_policy else values)[place] = value
+    values[POLICY] = _new(Policy, policy)
+    if tuple(values) == kind:
         return kind
-    queue, priority, *policy, requires, meta, limits = values
-    return kind._replace(
-        queue=queue,
-        priority=priority,
-        policy=Policy(*policy),
-        requires=requires,
-        meta=meta,
-        limits=limits,
-        submitted=(kind.queue, kind.priority, kind.policy, kind.requires, kind.limits),
-    )
+    values[_SUBMITTED] = replaceable_values(kind)
+    applied: Kind = _new(Kind, values)
+    return applied

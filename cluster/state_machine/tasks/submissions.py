@@ -19,7 +19,9 @@ from quorate.cluster.state_machine.commands import (
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
 from quorate.cluster.state_machine.new_task import (
+    EXTRAS_FIELDS_V3,
     NO_EXTRAS,
+    Extras,
     Idempotency,
     NewTask,
     UniqueAmong,
@@ -257,15 +259,17 @@ def _is_same(new: NewTask, known: Task | NewTask) -> bool:
 
 def _body(new: NewTask, *, created_at_ms: int = 0) -> tuple[object, ...]:
     """The values that must be equal in a repeated submission. All others may differ."""
-    extras = new.extras or NO_EXTRAS
     kind = kind_as_submitted(new.kind)
-    return new.payload, kind, _run_at_ms(new, created_at_ms), extras.meta, extras.key
+    return new.payload, kind, _run_at_ms(new, created_at_ms), _compared(new.extras or NO_EXTRAS)
 
 
 def _body_of(task: Task) -> tuple[object, ...]:
-    extras = task.extras or NO_EXTRAS
     kind = kind_as_submitted(task.kind.plain)
-    return task.payload, kind, task.run_at_ms, extras.meta, extras.key
+    return task.payload, kind, task.run_at_ms, _compared(task.extras or NO_EXTRAS)
+
+
+def _compared(extras: Extras) -> tuple[object, ...]:
+    return extras.meta, extras.key, extras[EXTRAS_FIELDS_V3:]
 
 
 def _run_at_ms(new: NewTask, now_ms: int) -> int | None:

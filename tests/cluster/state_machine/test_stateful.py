@@ -457,7 +457,7 @@ def task_of(view):
         "result": (view.result, view.result_content_type),
         "error": view.error,
         "cancel_requested": view.cancel_requested,
-        "body": (view.payload, view.priority, view.policy, view.requires, view.meta),
+        "body": (view.payload, view.priority, view.kind.policy, view.kind.requires, view.meta),
     }
 
 

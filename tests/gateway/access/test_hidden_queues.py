@@ -19,7 +19,7 @@ from quorate.gateway.access.gate import Gate
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.ids import new_id
 from tests.cluster.conftest import SlowDisk

@@ -25,7 +25,7 @@ from quorate.gateway.api import events
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.errors import EventsGone, InvalidRequest, RequestRefused
 from quorate.gateway.client.events import Block, Blocks, EventSource
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import streams
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.listener import serve

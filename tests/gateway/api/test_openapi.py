@@ -15,9 +15,9 @@ from jsonschema_rs import is_valid, meta
 from quorate.gateway.api import docs_page, openapi
 from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.app import create_app
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.task_options import SUBMISSION
 from quorate.gateway.schema.problems import KINDS
-from quorate.gateway.schema.request_bodies import SUBMISSION
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.task_filters import STATUSES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX

@@ -16,8 +16,8 @@ from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway.api import tasks as paging
 from quorate.gateway.api.tasks import LIMIT_SMALL, page
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.ids import new_id
 

@@ -16,7 +16,7 @@ from quorate.chaos.report import page
 from quorate.gateway.api import reports
 from quorate.gateway.app import create_app
 from quorate.gateway.proxy.proxy import create_proxy
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from tests.chaos.sample_records import broken_record, held_record
 

@@ -21,7 +21,7 @@ from quorate.gateway.client.connection import Connection
 from quorate.gateway.proxy import proxy
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.listener import serve

@@ -10,10 +10,11 @@ import pytest
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Policy, TypeOptions, UniqueAmong
-from quorate.gateway.schema import queries, requests, submissions
-from quorate.gateway.schema.flow_control import has_flow_control
+from quorate.gateway.resources import submissions
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.task_options import rules_needed
+from quorate.gateway.schema import queries, requests
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import normalized
 
@@ -125,7 +126,11 @@ def test_flow_control_is_passed_on() -> None:
     ],
 )
 def test_tasks_with_flow_control_are_known(members: dict[str, object], *, expected: bool) -> None:
-    assert has_flow_control(new_task(TASK | members)) is expected
+    tasks = [new_task(TASK), new_task(TASK | members)]
+
+    needed = (3, "keys, tenants, limits and unique tasks")
+    assert rules_needed(tasks, 2) == (needed if expected else None)
+    assert rules_needed(tasks, 3) is None
 
 
 def test_the_options_that_a_submission_omits_are_marked() -> None:

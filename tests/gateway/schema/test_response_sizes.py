@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.model import Lease, TaskStatus
-from quorate.cluster.state_machine.new_task import Policy
+from quorate.cluster.state_machine.new_task import Extras, Kind, Policy
 from quorate.cluster.state_machine.queries import Progress, TaskView
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting, tasks_fitting
@@ -30,6 +30,7 @@ values = st.recursive(
     max_leaves=50,
 )  # fmt: skip
 
+KIND = Kind("t" * 255, JSON, "q" * 128, 9, Policy(timeout_ms=(1 << 40) + 1, ttl_ms=(1 << 40) + 1))
 TASK = TaskView(
     id=new_id(),
     type="t" * 255,
@@ -37,8 +38,8 @@ TASK = TaskView(
     content_type=JSON,
     queue="q" * 128,
     priority=9,
-    policy=Policy(timeout_ms=(1 << 40) + 1, ttl_ms=(1 << 40) + 1),
-    requires=(),
+    kind=KIND,
+    extras=None,
     meta=(),
     traceparent="0" * 55,
     submitted_by=None,
@@ -96,9 +97,14 @@ def is_bounded(given: Lease, *progress: Progress) -> bool:
         TASK._replace(result=WORST, result_content_type=JSON),
         TASK._replace(progress=WORST, progress_content_type=JSON),
         TASK._replace(error="é" * 10_000),
-        TASK._replace(meta=NOTES),
-        TASK._replace(requires=("日" * 128,) * 32, type="日" * 255),
-        TASK._replace(key="日" * 255, tenant="日" * 128, limits=LIMITS),
+        TASK._replace(extras=Extras(NOTES)),
+        TASK._replace(kind=KIND._replace(meta=NOTES)),
+        TASK._replace(
+            kind=KIND._replace(requires=("日" * 128,) * 32, type="日" * 255), type="日" * 255
+        ),
+        TASK._replace(
+            extras=Extras(key="日" * 255), kind=KIND._replace(tenant="日" * 128, limits=LIMITS)
+        ),
     ],
 )
 def test_a_task_takes_no_more_than_was_reckoned(task: TaskView) -> None:

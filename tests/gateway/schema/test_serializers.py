@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.gateway.schema import serializers, timestamps
+from quorate.gateway.schema import field_types, timestamps
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_a_written_moment_reads_back(unix_ms: int) -> None:
     ("thousandths", "number"), [(None, None), (0, 0), (5_000, 5), (100, 0.1), (1_234, 1.234)]
 )
 def test_a_number_is_whole_where_it_is_whole(thousandths: int | None, number: float | None) -> None:
-    rendered = serializers.number(thousandths)
+    rendered = field_types.number(thousandths)
 
     assert rendered == number
     assert isinstance(rendered, int) == isinstance(number, int)

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.queries import GetWorker
 from quorate.gateway import app, websocket
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import listener
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.frames import PROTOCOL, Pushed

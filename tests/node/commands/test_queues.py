@@ -166,6 +166,17 @@ def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> 
     assert (task["limits"], task["unique"], again["id"]) == ({"db": 2}, 60, task["id"])
 
 
+def test_a_task_is_submitted_with_lists_and_objects(quorate, queue):
+    times = ("--ttl", "60", "--retention", "0.5", "--backoff", "initial=1", "--backoff", "jitter=0")
+    labels = ("--requires", "gpu", "--requires", "arm", "--meta", "query=a=1", "--meta", "b=")
+
+    (task,) = quorate.told("submit", "t", "--queue", queue, "--priority", "7", *times, *labels)
+
+    assert (task["ttl"], task["retention"], task["priority"]) == (60, 0.5, 7)
+    assert task["backoff"] == {"initial": 1, "multiplier": 2, "max": 3600, "jitter": 0}
+    assert (task["requires"], task["meta"]) == (["arm", "gpu"], {"query": "a=1", "b": ""})
+
+
 @pytest.mark.slow
 def test_a_purge_asks_first(quorate: Quorate, queue: str) -> None:
     quorate.told("submit", "a", "1", "--queue", queue)

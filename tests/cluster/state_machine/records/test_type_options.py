@@ -53,8 +53,8 @@ def test_what_a_submission_leaves_out_is_as_its_type_says(driver):
     driver.do(pay())
 
     task = driver.task("a")
-    assert (task.queue, task.priority, task.requires, task.meta) == PAY[1:3] + PAY[8:10]
-    assert task.policy == Policy(*PAY[3:8])
+    assert (task.queue, task.priority, task.kind.requires, task.meta) == PAY[1:3] + PAY[8:10]
+    assert task.kind.policy == Policy(*PAY[3:8])
 
 
 def test_what_a_submission_gives_wins(driver):
@@ -63,8 +63,8 @@ def test_what_a_submission_gives_wins(driver):
     driver.do(pay(left_out=0, queue="mine", meta=(("k", "v"),)))
 
     task = driver.task("a")
-    assert (task.queue, task.priority, task.policy) == ("mine", 4, Policy())
-    assert (task.requires, task.meta) == ((), (("k", "v"),))
+    assert (task.queue, task.priority, task.kind.policy) == ("mine", 4, Policy())
+    assert (task.kind.requires, task.meta) == ((), (("k", "v"),))
 
 
 def test_an_option_of_which_the_type_says_nothing_is_as_it_was_submitted(driver):
@@ -73,7 +73,7 @@ def test_an_option_of_which_the_type_says_nothing_is_as_it_was_submitted(driver)
     driver.do(pay(queue="of the gateway"))
 
     task = driver.task("a")
-    assert (task.queue, task.policy) == ("of the gateway", Policy(max_attempts=1))
+    assert (task.queue, task.kind.policy) == ("of the gateway", Policy(max_attempts=1))
 
 
 def test_a_worker_is_told_the_meta_of_the_type(driver):

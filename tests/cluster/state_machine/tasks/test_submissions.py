@@ -61,8 +61,8 @@ def test_a_task_reads_as_it_was_submitted(driver):
     task = driver.task("a")
 
     assert (task.type, task.payload, task.content_type) == ("t", b"{}", "json")
-    assert (task.queue, task.priority, task.policy) == ("q", 9, policy)
-    assert (task.requires, task.meta) == (("gpu",), (("k", "v"),))
+    assert (task.queue, task.priority, task.kind.policy) == ("q", 9, policy)
+    assert (task.kind.requires, task.meta) == (("gpu",), (("k", "v"),))
     assert (task.traceparent, task.submitted_by) == ("00-1", "me")
     assert task.created_at_ms == 1_000_000
 

@@ -11,8 +11,8 @@ import pytest
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.new_task import Backoff, Idempotency
 from quorate.cluster.state_machine.queue_commands import PurgeQueue
-from quorate.gateway.schema import submissions
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources import submissions
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.schema.test_requests import TASK, complaints

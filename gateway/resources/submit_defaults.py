@@ -7,6 +7,7 @@ from typing import NamedTuple, TypeVar
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import Backoff, Policy
+from quorate.gateway.resources.task_options import ATTEMPTS_MAX, check_multiplier, check_seconds
 from quorate.gateway.schema.field_types import (
     Check,
     Invalid,
@@ -14,11 +15,10 @@ from quorate.gateway.schema.field_types import (
     integer,
     integer_text,
 )
-from quorate.gateway.schema.request_bodies import ATTEMPTS_MAX, check_delay, check_multiplier
 
 T = TypeVar("T")
 
-_STANDARD = Policy()
+_POLICY = Policy()
 
 
 class SubmitDefaults(NamedTuple):
@@ -28,8 +28,8 @@ class SubmitDefaults(NamedTuple):
     refused, because the two nodes have filled in different values.
     """
 
-    max_attempts: int = _STANDARD.max_attempts
-    backoff: Backoff = _STANDARD.backoff
+    max_attempts: int = _POLICY.max_attempts
+    backoff: Backoff = _POLICY.backoff
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> SubmitDefaults:
@@ -40,30 +40,30 @@ class SubmitDefaults(NamedTuple):
         Raises:
             ConfigurationError: a value is invalid. The message names the variable and its limits.
         """
-        standard = cls()
+        built_in = cls()
         retries = _read(
             environment,
             "MAX_RETRIES",
             integer_text(integer(0, ATTEMPTS_MAX - 1)),
-            standard.max_attempts - 1,
+            built_in.max_attempts - 1,
         )
         backoff = Backoff(
             initial_ms=_read(
                 environment,
                 "INITIAL_RETRY_DELAY",
-                decimal_text(check_delay),
-                standard.backoff.initial_ms,
+                decimal_text(check_seconds),
+                built_in.backoff.initial_ms,
             ),
             multiplier_thousandths=_read(
                 environment,
                 "RETRY_BACKOFF_MULTIPLIER",
                 decimal_text(check_multiplier),
-                standard.backoff.multiplier_thousandths,
+                built_in.backoff.multiplier_thousandths,
             ),
             max_ms=_read(
-                environment, "MAX_RETRY_DELAY", decimal_text(check_delay), standard.backoff.max_ms
+                environment, "MAX_RETRY_DELAY", decimal_text(check_seconds), built_in.backoff.max_ms
             ),
-            jitter_thousandths=standard.backoff.jitter_thousandths,
+            jitter_thousandths=built_in.backoff.jitter_thousandths,
         )
         return cls(max_attempts=retries + 1, backoff=backoff)
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.cluster.state_machine.new_task import Backoff
-from quorate.gateway.schema.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 
 
 def test_an_empty_environment_gives_the_standard() -> None:

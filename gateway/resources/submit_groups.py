@@ -16,7 +16,9 @@ from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.api.tasks import GONE
-from quorate.gateway.schema import problems, submissions
+from quorate.gateway.resources import submissions
+from quorate.gateway.resources.task_options import ALL_OPTIONS_FROM
+from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
@@ -31,6 +33,8 @@ Outcome = bytes | Problem | None
 
 _EXTRAS = {"prefer": MINIMAL}
 _MSGPACK = Format.MSGPACK
+# A group does not check which version its options need, so the cluster must have all of them.
+_GROUPS_FROM = max(SUBMIT_EACH_FROM, ALL_OPTIONS_FROM)
 
 _log = logging.getLogger(__name__)
 
@@ -43,7 +47,7 @@ def is_enabled(service: Service) -> bool:
     """
     caller = current_caller()
     is_limited = caller is not None and caller.is_limited
-    return not is_limited and active() is None and service.rules >= SUBMIT_EACH_FROM
+    return not is_limited and active() is None and service.rules >= _GROUPS_FROM
 
 
 def fits(frame: Told) -> bool:

@@ -1,0 +1,1 @@
+"""The resources of the API, each with its fields, responses, routes and handlers."""

@@ -1,0 +1,113 @@
+"""The flags of `quorate submit` that set a task's options, made from the table of options.
+
+An option's JSON Schema decides how its flag is written. The node validates the values.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+import click
+
+from quorate.gateway.resources.task_options import OF_USERS, OPTIONS, Option
+from quorate.node.commands.options import Number, share
+
+F = TypeVar("F", bound=Callable[..., Any])
+Schema = Mapping[str, Any]
+
+# Settings that do not follow from an option's schema.
+_SPECIAL: Mapping[str, Mapping[str, Any]] = {
+    "id": {"metavar": "UUID"},
+    "run_at": {"metavar": "TIME"},
+    "priority": {"metavar": "low|normal|high|critical|0-9"},
+    "unique": {"metavar": "waiting|unfinished|SECONDS"},
+    "limits": {"type": share, "metavar": "NAME[=N]"},
+}
+
+
+def task_flags(function: F) -> F:
+    """Add a flag for each task option. `chosen_options` converts their values."""
+    for option in reversed(OF_USERS):
+        settings = {**_settings(option.check.schema), **_SPECIAL.get(option.name, {})}
+        add = click.option(flag_of(option.name), option.name, help=_help(option), **settings)
+        function = add(function)
+    return function
+
+
+def flag_of(name: str) -> str:
+    """The flag for the option *name*."""
+    return "--limit" if name == "limits" else f"--{name.replace('_', '-')}"
+
+
+def chosen_options(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """The options that the user has set, as arguments for `Submission`."""
+    chosen = {name: value for name, value in flags.items() if value not in (None, ())}
+    for name, value in chosen.items():
+        if isinstance(value, tuple):
+            is_object = OPTIONS[name].check.schema["type"] == "object"
+            chosen[name] = dict(value) if is_object else list(value)
+    return chosen
+
+
+def _help(option: Option[Any]) -> str:
+    def as_flag(quoted: re.Match[str]) -> str:
+        return flag_of(quoted[1]) if quoted[1] in OPTIONS else quoted[1]
+
+    text = re.sub(r"`(\w+)`", as_flag, option.description)
+    is_repeated = option.check.schema.get("type") in ("array", "object")
+    return f"{text} Can be repeated." if is_repeated else text
+
+
+def _settings(schema: Schema) -> dict[str, Any]:
+    match schema.get("type"):
+        case "array":
+            return {"type": _type_of(schema["items"]), "multiple": True}
+        case "object":
+            names = "|".join(schema.get("properties", ["NAME"]))
+            return {"type": _Member(schema), "multiple": True, "metavar": f"{names}=VALUE"}
+        case "boolean":
+            return {"is_flag": True, "default": None}
+    return {"type": _type_of(schema)}
+
+
+def _type_of(schema: Schema) -> Any:
+    match schema:
+        case {"enum": words}:
+            return click.Choice(words)
+        case {"type": "integer", "minimum": least, "maximum": most}:
+            return click.IntRange(least, most)
+        case {"type": "number", "minimum": least, "maximum": most}:
+            return Number(least, most)
+        case {"anyOf": _}:
+            return _word_or_number
+    return click.STRING
+
+
+def _word_or_number(written: str) -> str | float:
+    if not written[:1].isdecimal():
+        return written
+    try:
+        return float(written)
+    except ValueError:
+        raise click.BadParameter(f"{written} is not a number") from None
+
+
+class _Member(click.types.StringParamType):
+    """One member of an object, written as NAME=VALUE."""
+
+    name = "member"
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        name, is_pair, written = value.partition("=")
+        if not is_pair:
+            self.fail(f"{value!r} is not NAME=VALUE", param, ctx)
+        known = self._schema.get("properties", {})
+        schema = known.get(name) or self._schema["additionalProperties"]
+        if not schema:
+            self.fail(f"{name!r} is not one of {', '.join(known)}", param, ctx)
+        return name, _type_of(schema)(written, param, ctx)

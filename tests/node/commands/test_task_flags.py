@@ -1,0 +1,30 @@
+"""`quorate submit` has a flag for each option of a task."""
+
+import click
+import pytest
+
+from quorate.gateway.client.submissions import SubmitOptions
+from quorate.node.commands.submit import submit
+
+
+def test_each_option_of_the_client_has_a_flag():
+    assert {param.name for param in submit.params} >= SubmitOptions.__annotations__.keys()
+
+
+@pytest.mark.parametrize(
+    ("flag", "value", "message"),
+    [
+        ("--meta", "customer", "'customer' is not NAME=VALUE"),
+        ("--backoff", "first=1", "'first' is not one of initial, multiplier, max, jitter"),
+        ("--backoff", "jitter=2", "not in the range 0<=x<=1"),
+        ("--ttl", "nan", "nan is not between"),
+        ("--max-attempts", "0", "not in the range 1<=x<=1000"),
+        ("--unique", "1h", "1h is not a number"),
+    ],
+)
+def test_a_wrong_value_is_explained(flag, value, message):
+    with pytest.raises(click.BadParameter) as caught:
+        submit.make_context("submit", ["t", flag, value])
+
+    assert flag in caught.value.format_message()
+    assert message in caught.value.format_message()
