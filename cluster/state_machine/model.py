@@ -410,3 +410,9 @@ class Lease(NamedTuple):
     traceparent: str | None
     priority: int
     cancel_requested: bool
+    progress: bytes | None = None  # The latest progress report, from this run or an earlier run.
+    progress_content_type: str | None = None
+    argument: str | None = None  # The handler parameter that receives the payload.
+    failed_starts: int = 0  # How many times in a row workers could not start the task.
+    scheduled_for_ms: int | None = None  # When the schedule that submitted the task was due.
+    waited_ms: int | None = None  # How long the task was pending, if it has a trace context.

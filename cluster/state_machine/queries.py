@@ -123,20 +123,6 @@ class WorkerPage(NamedTuple):
     next: int | None
 
 
-class Progress(NamedTuple):
-    """Optional data that is sent with a lease, such as the task's last progress report."""
-
-    lease_token: int
-    progress: bytes | None  # The latest progress report, from this run or an earlier run.
-    content_type: str | None
-    argument: str | None = None  # The handler parameter that receives the payload.
-    failed_starts: int = 0  # How many times in a row workers could not start the task.
-    # For a task submitted by a schedule, the time at which the schedule was due.
-    scheduled_for_ms: int | None = None
-    # How long the task was pending. This is set only for tasks that have a trace context.
-    waited_ms: int | None = None
-
-
 class Counts(NamedTuple):
     """Task counts by status and in total, the active workers and their blocked slots."""
 
@@ -270,15 +256,6 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
     worker_id: str
     # Include only the leases whose token is greater than this. Older leases are not scanned.
     above: int = 0
-    namespace: str = DEFAULT_NAMESPACE
-
-
-@dataclass(frozen=True, slots=True)
-class WorkerProgress(Query[tuple[Progress, ...]]):
-    """The `Progress` records of a worker's leased tasks. Empty records are omitted."""
-
-    worker_id: str
-    above: int = 0  # Include only the leases whose token is greater than this.
     namespace: str = DEFAULT_NAMESPACE
 
 

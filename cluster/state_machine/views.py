@@ -37,7 +37,6 @@ from quorate.cluster.state_machine.queries import (
     ListQueues,
     ListWorkers,
     OperationView,
-    Progress,
     QueuePage,
     QueueView,
     RunningTask,
@@ -47,7 +46,6 @@ from quorate.cluster.state_machine.queries import (
     Timeline,
     WorkerLeases,
     WorkerPage,
-    WorkerProgress,
     WorkerView,
 )
 from quorate.cluster.state_machine.records.durations import DurationsRow
@@ -91,12 +89,6 @@ def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
     """The leases of a worker; none if it does not exist."""
     worker = state.space(query.namespace).workers.get(query.worker_id)
     return () if worker is None else leases.held_by(state, worker, above=query.above)
-
-
-def worker_progress(state: State, query: WorkerProgress) -> tuple[Progress, ...]:
-    """The progress of a worker's tasks; none if the worker does not exist."""
-    worker = state.space(query.namespace).workers.get(query.worker_id)
-    return () if worker is None else leases.progress_of(state, worker, above=query.above)
 
 
 def count(state: State, query: Count) -> Counts:

@@ -205,7 +205,7 @@ _LISTS = (
 # Queries that need no check here. Either they reveal nothing about any queue, or the caller's
 # access has already been checked.
 _UNLIMITED = (
-    *(queries.Span, queries.WorkerProgress),
+    queries.Span,
     *(flow_queries.GetLimit, flow_queries.ListLimits),
 )
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import CompleteBatch, Drain, Leave
-from quorate.cluster.state_machine.queries import GetWorker, WorkerProgress
+from quorate.cluster.state_machine.queries import GetWorker
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.permits import is_for_all_queues
 from quorate.gateway.access.scopes import unknown_worker
@@ -71,10 +71,7 @@ async def lease(call: Call) -> Reply:
     await service.check_worker(worker_id)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, wanted, service.timeout_seconds)
-    if not committed.reply:
-        return Reply({"tasks": []}, headers=write_headers(committed))
-    progress = await service.read_after(WorkerProgress(worker_id), committed.index)
-    tasks = serializers.leases(committed.reply, progress.value)
+    tasks = serializers.leases(committed.reply)
     return Reply({"tasks": tasks}, headers=write_headers(committed))
 
 

@@ -34,7 +34,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.commands import Heartbeat, Offer, Release
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.queries import GetWorker, WorkerLeases, WorkerProgress
+from quorate.cluster.state_machine.queries import GetWorker, WorkerLeases
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.gateway.schema.outcomes import accepted, after_step
@@ -256,10 +256,7 @@ class Polls:
 
     def _fitting(self, worker_id: str, given: Given) -> Given:
         """The leases that fit into one response; the others are released at once."""
-        if not given.reply:
-            return given
-        progress = self._replica.machine.answer(WorkerProgress(worker_id))
-        count = leases_fitting(given.reply, progress, ANSWER_BYTES_MAX)
+        count = leases_fitting(given.reply, ANSWER_BYTES_MAX)
         if count < len(given.reply):
             self._cleanups.start(worker_id, self._release_all(worker_id, given.reply[count:]))
         return replace(given, reply=given.reply[:count])

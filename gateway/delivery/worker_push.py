@@ -30,9 +30,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.queries import (
     GetWorker,
-    Progress,
     WorkerLeases,
-    WorkerProgress,
 )
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
@@ -134,9 +132,9 @@ class Pushing:
         leases = self._machine.answer(WorkerLeases(self._worker_id, above=self._newest_token))
         fresh = [lease for lease in leases if lease.token not in self._known]
         if leases:
-            above, self._newest_token = self._newest_token, leases[-1].token
+            self._newest_token = leases[-1].token
             self._known |= dict.fromkeys(lease.token for lease in fresh)
-            await self._send_leases(fresh, above)
+            await self._send_leases(fresh)
         self._send_orders()
 
     def _compare(self) -> None:
@@ -159,10 +157,9 @@ class Pushing:
         self._is_draining = worker.status is WorkerStatus.DRAINING
         self._newest_token = 0
 
-    async def _send_leases(self, leases: list[Lease], above: int) -> None:
-        progress = self._machine.answer(WorkerProgress(self._worker_id, above=above))
-        for part in _parts(leases, progress):
-            content = await written(serializers.leases(part, progress), Format.MSGPACK)
+    async def _send_leases(self, leases: list[Lease]) -> None:
+        for part in _parts(leases):
+            content = await written(serializers.leases(part), Format.MSGPACK)
             await self._outbox.wait_writable()
             self._outbox.put(frames.packed_push("leased", content))
 
@@ -176,10 +173,10 @@ class Pushing:
         self._is_drain_sent = self._is_draining
 
 
-def _parts(leases: list[Lease], progress: tuple[Progress, ...]) -> Iterator[list[Lease]]:
+def _parts(leases: list[Lease]) -> Iterator[list[Lease]]:
     """Split the leases into frames of limited size, in order."""
     while leases:
-        count = leases_fitting(leases, progress, LEASED_BYTES_AIMED)
+        count = leases_fitting(leases, LEASED_BYTES_AIMED)
         yield leases[:count]
         leases = leases[count:]
 

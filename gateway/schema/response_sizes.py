@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.queries import Progress, QueueView, TaskView
+from quorate.cluster.state_machine.queries import QueueView, TaskView
 from quorate.gateway.wire.encoding import pack
 
 # The maximum size of a response before encoding. Once encoded, such a response still fits into the
@@ -22,14 +22,9 @@ _AROUND_BYTES_MAX = 2 << 10
 _HEADER_BYTES_MAX = 9
 
 
-def leases_fitting(leases: Sequence[Lease], progress: Iterable[Progress], bytes_max: int) -> int:
-    """Count how many *leases*, taken in order, fit into *bytes_max*. The first always counts.
-
-    The size of a lease includes the task's progress report.
-    """
-    reported = {each.lease_token: each for each in progress}
-    sizes = (_lease_bytes_max(lease, reported.get(lease.token)) for lease in leases)
-    return fitting_count(sizes, bytes_max)
+def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
+    """Count how many *leases*, taken in order, fit into *bytes_max*. The first always counts."""
+    return fitting_count(map(_lease_bytes_max, leases), bytes_max)
 
 
 def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
@@ -48,12 +43,12 @@ def fitting_count(sizes: Iterable[int], bytes_max: int) -> int:
     return count
 
 
-def _lease_bytes_max(lease: Lease, progress: Progress | None) -> int:
+def _lease_bytes_max(lease: Lease) -> int:
     size = _AROUND_BYTES_MAX + _text_bytes_max(lease.type) + len(lease.payload)
     if lease.meta:
         size += _map_bytes_max(lease.meta)
-    if progress is not None and progress.progress:
-        size += len(progress.progress)
+    if lease.progress:
+        size += len(lease.progress)
     return size + 2 * _HEADER_BYTES_MAX
 
 

@@ -16,7 +16,6 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.queries import (
     FailureGroup,
     OperationView,
-    Progress,
     QueueView,
     TaskTimeline,
     TaskView,
@@ -64,10 +63,9 @@ def task(view: TaskView) -> dict[str, object]:
     }
 
 
-def leases(given: Iterable[Lease], progress: Iterable[Progress]) -> list[dict[str, object]]:
+def leases(given: Iterable[Lease]) -> list[dict[str, object]]:
     """Leased tasks as their worker gets them, with the progress of earlier attempts."""
-    reported = {each.lease_token: each for each in progress}
-    return [_lease(each, reported.get(each.token)) for each in given]
+    return [_lease(each) for each in given]
 
 
 def worker(view: WorkerView) -> dict[str, object]:
@@ -291,7 +289,7 @@ def _exception(
     return {**about, "type": None, "traceback": None, **described, "attributes": attributes}
 
 
-def _lease(given: Lease, progress: Progress | None) -> dict[str, object]:
+def _lease(given: Lease) -> dict[str, object]:
     """A leased task: what its worker needs to start it, or to continue an earlier attempt."""
     parent, state = trace_context.parts(given.traceparent) if given.traceparent else (None, None)
     return {
@@ -307,9 +305,9 @@ def _lease(given: Lease, progress: Progress | None) -> dict[str, object]:
         "traceparent": parent,
         "tracestate": state,
         "cancel_requested": given.cancel_requested,
-        "progress": progress and _outcome(progress.progress, progress.content_type),
-        "argument": progress and progress.argument,
-        "failed_starts": progress.failed_starts if progress else 0,
-        "scheduled_for": progress and timestamps.written(progress.scheduled_for_ms),
-        "waited": progress and number(progress.waited_ms),
+        "progress": _outcome(given.progress, given.progress_content_type),
+        "argument": given.argument,
+        "failed_starts": given.failed_starts,
+        "scheduled_for": timestamps.written(given.scheduled_for_ms),
+        "waited": number(given.waited_ms),
     }

@@ -29,7 +29,6 @@ from quorate.cluster.state_machine.model import (
     place_of,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.queries import Progress
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import durations, transitions
@@ -212,33 +211,18 @@ def lease_of(task: Task, token: int) -> Lease:
         extras.traceparent,
         kind.priority,
         run.cancel_requested,
+        run.progress,
+        run.progress_content_type,
+        kind.argument,
+        len(run.unstarted_by),
+        None if kind.schedule is None else task.run_at_ms,
+        None if extras.traceparent is None else _waited_ms(task, run),
     )
     return _new(Lease, values)
 
 
-def progress_of(state: State, worker: Worker, *, above: int) -> tuple[Progress, ...]:
-    """The `Progress` records for the leases that `held_by` returns. Empty records are omitted."""
-    tasks = state.spaces[worker.namespace].tasks
-    found = []
-    for token, task_id in newer(worker, above):
-        task = tasks[task_id]
-        run = task.run
-        assert run is not None, "a leased task must have a Run record"
-        argument, failed_starts = task.kind.argument, len(run.unstarted_by)
-        moment_ms = None if task.kind.schedule is None else task.run_at_ms
-        waited_ms = _waited_ms(task, run)
-        is_started = run.progress is not None or failed_starts > 0
-        if is_started or argument is not None or moment_ms or waited_ms is not None:
-            progress, form = run.progress, run.progress_content_type
-            values = token, progress, form, argument, failed_starts, moment_ms, waited_ms
-            found.append(_new(Progress, values))
-    return tuple(found)
-
-
-def _waited_ms(task: Task, run: Run) -> int | None:
-    """How long a task was pending before its lease; None if it has no trace context."""
-    if (task.extras or NO_EXTRAS).traceparent is None:
-        return None
+def _waited_ms(task: Task, run: Run) -> int:
+    """How long a task was pending before its lease."""
     assert run.leased_at_ms is not None, "a leased task must have a lease start time"
     since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
     return max(0, run.leased_at_ms - since_ms)

@@ -195,6 +195,10 @@ class Known:
                     traceparent=extras.traceparent,
                     priority=kind.priority,
                     cancel_requested=task.is_to_cancel,
+                    progress=task.progress[0],
+                    progress_content_type=task.progress[1],
+                    argument=kind.argument,
+                    failed_starts=len(task.unstarted_by),
                 )
 
     def is_expired(self, task):

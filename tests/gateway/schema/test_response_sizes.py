@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.model import Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, Kind, Policy
-from quorate.cluster.state_machine.queries import Progress, TaskView
+from quorate.cluster.state_machine.queries import TaskView
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting, tasks_fitting
 from quorate.gateway.wire.encoding import Format, decode_stored, encode
@@ -83,10 +83,10 @@ def short_of(taken: int) -> int:
     return (taken - 1) * 4 // 9
 
 
-def is_bounded(given: Lease, *progress: Progress) -> bool:
+def is_bounded(given: Lease) -> bool:
     """Whether only one of two equal leases is accepted when two would exceed the frame."""
-    taken = frame_bytes(serializers.leases([given, given], progress))
-    return leases_fitting([given, given], progress, short_of(taken)) == 1
+    taken = frame_bytes(serializers.leases([given, given]))
+    return leases_fitting([given, given], short_of(taken)) == 1
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_a_lease_takes_no_more_than_was_reckoned(given: Lease) -> None:
 
 
 def test_what_was_reported_of_a_run_counts() -> None:
-    assert is_bounded(lease(), Progress(lease().token, WORST, JSON))
+    assert is_bounded(lease()._replace(progress=WORST, progress_content_type=JSON))
 
 
 @pytest.mark.slow
@@ -127,9 +127,11 @@ def test_what_was_reported_of_a_run_counts() -> None:
 def test_whatever_it_holds_a_lease_takes_no_more_than_was_reckoned(
     value: object, written_in: Format
 ) -> None:
-    progress = Progress(lease().token, encode(value, written_in), written_in.value)
+    given = lease(encode(value, Format.JSON))._replace(
+        progress=encode(value, written_in), progress_content_type=written_in.value
+    )
 
-    assert is_bounded(lease(encode(value, Format.JSON)), progress)
+    assert is_bounded(given)
 
 
 def test_what_an_answer_may_have_goes_into_a_frame_at_the_worst() -> None:
@@ -137,6 +139,6 @@ def test_what_an_answer_may_have_goes_into_a_frame_at_the_worst() -> None:
 
 
 def test_one_always_fits() -> None:
-    assert leases_fitting([lease(), lease()], (), 1) == 1
+    assert leases_fitting([lease(), lease()], 1) == 1
     assert tasks_fitting([TASK, TASK], 1) == 1
-    assert (leases_fitting([], (), 1), tasks_fitting([], 1)) == (0, 0)
+    assert (leases_fitting([], 1), tasks_fitting([], 1)) == (0, 0)

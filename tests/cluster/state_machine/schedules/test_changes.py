@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Refusal, SetTypeOptions
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.queries import ListTasks, WorkerProgress
+from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
@@ -198,8 +198,8 @@ def test_a_worker_learns_the_moment(planner):
     planner.worker()
     planner.pass_time(MINUTE_MS)
 
-    (extra,) = planner.machine.answer(WorkerProgress("w"))
-    assert extra.scheduled_for_ms == START_MS + MINUTE_MS
+    (lease,) = planner.leases()
+    assert lease.scheduled_for_ms == START_MS + MINUTE_MS
 
 
 def test_tasks_are_found_by_their_schedule(planner):

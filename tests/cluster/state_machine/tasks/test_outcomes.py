@@ -14,7 +14,6 @@ from quorate.cluster.state_machine.commands import (
     Report,
 )
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import Progress, WorkerProgress
 
 
 @pytest.fixture
@@ -177,7 +176,8 @@ def test_a_new_run_finds_what_the_last_one_told(running, end):
     running.do(end)
     running.after(10_000)
 
-    assert running.machine.answer(WorkerProgress("w")) == (Progress(2, b"1", "json"),)
+    (lease,) = running.leases()
+    assert (lease.token, lease.progress, lease.progress_content_type) == (2, b"1", "json")
 
 
 def test_under_the_first_rules_a_new_run_begins_without_progress(running):
@@ -188,14 +188,14 @@ def test_under_the_first_rules_a_new_run_begins_without_progress(running):
 
 
 def test_a_run_of_which_nothing_was_told_has_no_progress(running):
-    assert running.machine.answer(WorkerProgress("w")) == ()
+    assert [lease.progress for lease in running.leases()] == [None]
 
 
 def test_a_worker_is_told_which_argument_the_data_is(running):
     running.complete("a", 1)
     running.submit("b", argument="url")
 
-    assert running.machine.answer(WorkerProgress("w")) == (Progress(2, None, None, "url"),)
+    assert [lease.argument for lease in running.leases()] == ["url"]
 
 
 def test_a_worker_is_told_how_often_the_task_did_not_fit(running):
@@ -203,7 +203,7 @@ def test_a_worker_is_told_how_often_the_task_did_not_fit(running):
     running.fail("a", 1, started=False)
     running.after(10_000)
 
-    assert running.machine.answer(WorkerProgress("w")) == (Progress(2, None, None, None, 1),)
+    assert [lease.failed_starts for lease in running.leases()] == [1]
 
 
 def test_a_worker_learns_how_long_a_traced_task_has_waited(running):
@@ -211,12 +211,12 @@ def test_a_worker_learns_how_long_a_traced_task_has_waited(running):
     running.after(2_000)
     running.complete("a", 1)
 
-    (extra,) = running.machine.answer(WorkerProgress("w"))
-    assert extra.waited_ms == 2_000
+    (lease,) = running.leases()
+    assert lease.waited_ms == 2_000
 
 
-def test_a_worker_that_is_not_there_has_no_progress(running):
-    assert running.machine.answer(WorkerProgress("nobody")) == ()
+def test_a_worker_that_is_not_there_has_no_leases(running):
+    assert running.leases("nobody") == ()
 
 
 def test_a_lost_worker_cannot_release_or_report(running):
