@@ -24,8 +24,8 @@ ROOT = Path(__file__).resolve().parent
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
-    "event_history", "events", "hashing", "machine", "model", "new_task", "sharded_dict",
-    "sorted_records", "state", "timers", "versions",
+    "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
+    "sharded_dict", "sorted_records", "state", "timers", "versions",
     "flow_control.savings", "flow_control.usage",
     "memory.quota",
     "operations.bulk_operations", "operations.records",

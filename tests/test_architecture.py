@@ -76,6 +76,10 @@ SEAMS_OF_PRINTING = {
     "chaos/commands.py": "asks a constant question",
 }
 
+# The fields that hold payloads, and the names of records whose payloads are not a stored task's.
+PAYLOADS = {"payload", "result", "progress"}
+NOT_STORED = {"command", "new", "definition", "self"}
+
 NAMELESS = {"utils", "util", "helpers", "helper", "manager", "misc", "common", "data", "info"}
 
 
@@ -279,6 +283,23 @@ def test_the_state_machine_iterates_over_no_set() -> None:
     assert not wrong
 
 
+def test_only_one_module_reads_stored_payloads() -> None:
+    """Other modules may assign a payload, compare it with None, or pass it to `payloads.py`."""
+    wrong = [
+        f"{module.path}:{node.lineno} reads {ast.unparse(node)}"
+        for module in state_machine()
+        for parent in module.nodes
+        for node in ast.iter_child_nodes(parent)
+        if isinstance(node, ast.Attribute)
+        and node.attr in PAYLOADS
+        and isinstance(node.ctx, ast.Load)
+        and ast.unparse(node.value) not in NOT_STORED
+        and not _leaves_payload_unread(parent)
+    ]
+
+    assert not wrong
+
+
 def test_no_http_client_of_ours_repeats_a_request_by_itself() -> None:
     """aiohttp repeats requests unless the session has the middleware `send_once`."""
     wrong = [
@@ -339,6 +360,13 @@ def test_only_packages_say_what_they_export() -> None:
     ]
 
     assert not wrong
+
+
+def _leaves_payload_unread(use: ast.AST) -> bool:
+    if isinstance(use, ast.Compare):
+        return isinstance(use.ops[0], ast.Is | ast.IsNot)
+    called = ast.unparse(use.func) if isinstance(use, ast.Call) else ""
+    return called.startswith("payloads.") or called.endswith("blob_bytes")
 
 
 def _dotted_names(module: Module) -> Iterator[tuple[str, int]]:

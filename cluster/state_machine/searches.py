@@ -33,8 +33,8 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.views import task_view
 
 

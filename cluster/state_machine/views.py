@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import groupby, islice
 from operator import attrgetter
 
-from quorate.cluster.state_machine import calendar, event_history
+from quorate.cluster.state_machine import calendar, event_history, payloads
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.model import (
@@ -120,7 +120,7 @@ def task_view(state: State, task: Task) -> TaskView:
     return TaskView(
         id=task.id,
         type=kind.type,
-        payload=task.payload,
+        payload=payloads.read(task.payload),
         content_type=kind.content_type,
         queue=kind.queue,
         priority=kind.priority,
@@ -139,9 +139,9 @@ def task_view(state: State, task: Task) -> TaskView:
         deliveries=run.deliveries,
         worker_id=run.worker_id,
         lease_token=run.lease_token,
-        progress=run.progress,
+        progress=payloads.read(run.progress),
         progress_content_type=run.progress_content_type,
-        result=run.result,
+        result=payloads.read(run.result),
         result_content_type=run.result_content_type,
         error=run.error,
         cancel_requested=run.cancel_requested,

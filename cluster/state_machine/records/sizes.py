@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.model import (
     FINAL,
     RaisedException,
@@ -66,7 +66,7 @@ _PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES
 
 def blob_bytes(blob: bytes | None) -> int:
     """Size of a payload, a result or a progress report."""
-    return 0 if blob is None else BLOB_BYTES + len(blob)
+    return 0 if blob is None else BLOB_BYTES + payloads.size_of(blob)
 
 
 def text_bytes(text: str | None) -> int:
@@ -82,7 +82,7 @@ def text_bytes(text: str | None) -> int:
 
 def task_bytes(task: Task) -> int:
     """Size of a task, excluding the `Kind` and `Moment` records that it shares with other tasks."""
-    size = _PLAIN_BYTES + len(task.payload)
+    size = _PLAIN_BYTES + payloads.size_of(task.payload)
     if task.run_at_ms is not None or task.expires_at_ms is not None:
         size += TIMER_BYTES
     if task.extras is not None:
@@ -140,7 +140,7 @@ def run_bytes(run: Run) -> int:
     """Size of the data about a task's runs."""
     size = RUN_BYTES + timeline_bytes(run.timeline)
     if run.result is not None:
-        size += BLOB_BYTES + len(run.result)
+        size += BLOB_BYTES + payloads.size_of(run.result)
     if run.progress is not None:
         size += blob_bytes(run.progress)
     if run.unstarted_by:

@@ -14,6 +14,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heapreplace
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
 from quorate.cluster.state_machine.records.sub_queues import Head, SubQueue
@@ -241,4 +242,4 @@ def _may_wait_in_worker(state: State, task: Task) -> bool:
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:
         return False
-    return len(task.payload) <= AHEAD_BYTES_MAX
+    return payloads.size_of(task.payload) <= AHEAD_BYTES_MAX

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import (
@@ -203,7 +204,7 @@ def lease_of(task: Task, token: int) -> Lease:
         token,
         kind.type,
         kind.queue,
-        task.payload,
+        payloads.read(task.payload),
         kind.content_type,
         run.attempts + 1,
         kind.policy.timeout_ms,
@@ -211,7 +212,7 @@ def lease_of(task: Task, token: int) -> Lease:
         extras.traceparent,
         kind.priority,
         run.cancel_requested,
-        run.progress,
+        None if run.progress is None else payloads.read(run.progress),
         run.progress_content_type,
         kind.argument,
         len(run.unstarted_by),

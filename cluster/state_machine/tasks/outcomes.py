@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import (
     Accepted,
     BatchCompleted,
@@ -229,7 +230,8 @@ def report(state: State, command: Report) -> Accepted | Refused:
         return leases.lost(task, command.lease_token)
 
     run = transitions.run_of(state, task)
-    if (run.progress, run.progress_content_type) == (command.progress, command.content_type):
+    is_same_type = run.progress_content_type == command.content_type
+    if is_same_type and payloads.is_same(run.progress, command.progress):
         _hear_owner(state, task, run)
         return Accepted(task.id, task.status, is_duplicate=True)
     grown = sizes.blob_bytes(command.progress) - sizes.blob_bytes(run.progress)

@@ -7,7 +7,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import Moment, Run, SharedKind, Task, TaskStatus, key_of
@@ -58,12 +58,12 @@ def _dump_tasks(state: State, space: Space) -> Contents:
 
 def _task_bytes(task: Task) -> int:
     """The size of the fields that may be large."""
-    size = len(task.payload)
+    size = payloads.size_of(task.payload)
     if task.extras is not None:
         size += sum([len(key) + len(value) for key, value in task.extras.meta])
     run = task.run
     if run is not None:
-        size += len(run.result or b"") + len(run.progress or b"") + len(run.error or "")
+        size += payloads.size_of(run.result) + payloads.size_of(run.progress) + len(run.error or "")
         size += sizes.timeline_bytes(run.timeline) + sizes.exceptions_bytes(run.exceptions)
     return size
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import (
     Noted,
     Refusal,
@@ -253,19 +253,21 @@ def _keys_full(state: State) -> Refused:
 def _is_same(new: NewTask, known: Task | NewTask) -> bool:
     """Whether *new* has the same body as *known*, an earlier task with the same id."""
     if isinstance(known, Task):
-        return _body_of(known) == _body(new, created_at_ms=known.created.wall_ms)
-    return _body(known) == _body(new)
+        is_alike = _body_of(known) == _body(new, created_at_ms=known.created.wall_ms)
+    else:
+        is_alike = _body(known) == _body(new)
+    return is_alike and payloads.is_same(known.payload, new.payload)
 
 
 def _body(new: NewTask, *, created_at_ms: int = 0) -> tuple[object, ...]:
-    """The values that must be equal in a repeated submission. All others may differ."""
+    """What must be equal in a repeated submission, besides the payload. All else may differ."""
     kind = kind_as_submitted(new.kind)
-    return new.payload, kind, _run_at_ms(new, created_at_ms), _compared(new.extras or NO_EXTRAS)
+    return kind, _run_at_ms(new, created_at_ms), _compared(new.extras or NO_EXTRAS)
 
 
 def _body_of(task: Task) -> tuple[object, ...]:
     kind = kind_as_submitted(task.kind.plain)
-    return task.payload, kind, task.run_at_ms, _compared(task.extras or NO_EXTRAS)
+    return kind, task.run_at_ms, _compared(task.extras or NO_EXTRAS)
 
 
 def _compared(extras: Extras) -> tuple[object, ...]:

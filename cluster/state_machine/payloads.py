@@ -1,0 +1,113 @@
+"""The only code that reads the bytes of a stored payload: a task's data, result or progress.
+
+All other modules only store payloads, drop them and pass them to these functions, which
+`tests/test_architecture.py` checks. Snapshots copy them as they are held.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from functools import lru_cache
+from typing import NamedTuple, overload
+
+import msgpack
+
+JSON = "application/json"
+MSGPACK = "application/msgpack"
+_PART_OF_A_NUMBER = re.compile(r"[-+.eE]*\d[-+.eE\d]*", re.ASCII)
+# Before a search, each JSON escape sequence is replaced by a control byte that cannot occur in a
+# JSON string. Otherwise a search for `n` would match `\n`.
+_ESCAPES = (
+    (rb"\\", b"\x01"), (rb"\"", b"\x02"),
+    (rb"\n", b"\n"), (rb"\r", b"\r"), (rb"\t", b"\t"), (rb"\b", b"\b"), (rb"\f", b"\f"),
+)  # fmt: skip
+
+
+def size_of(payload: bytes | None) -> int:
+    """The length in bytes; 0 if there is no payload."""
+    return 0 if payload is None else len(payload)
+
+
+def is_same(stored: bytes | None, given: bytes) -> bool:
+    """Whether a command repeats a stored payload."""
+    return stored == given
+
+
+@overload
+def read(payload: bytes) -> bytes: ...
+@overload
+def read(payload: bytes | None) -> bytes | None: ...
+def read(payload: bytes | None) -> bytes | None:
+    """The bytes for a record that leaves the state machine, such as a lease or a view."""
+    return payload
+
+
+def contains(payload: bytes, content_type: str | None, text: str) -> bool:
+    """Whether *text* is inside a string value, a field name or a number of *payload*.
+
+    JSON and msgpack give the same results. In other formats, the bytes are searched.
+    """
+    needle = _needle(text)
+    if content_type == JSON:
+        return needle.in_json in payload and _is_in_json(needle, payload)
+    if content_type != MSGPACK:
+        return needle.plain in payload
+    if not _may_be_in(needle, payload):
+        return False
+    # The matching bytes could be part of a msgpack header or number. Unpack the payload and search
+    # its values to be sure.
+    try:
+        value = msgpack.unpackb(payload, strict_map_key=False)
+        in_json = json.dumps(value, ensure_ascii=False, default=_nothing).encode()
+    except (ValueError, TypeError):
+        # This should not happen for a payload that the gateway wrote. Fall back to searching the
+        # raw bytes.
+        return needle.plain in payload
+    return _is_in_json(needle, in_json)
+
+
+def unpacked_bytes(payload: bytes | None, content_type: str | None, text: str) -> int:
+    """How many bytes `contains` has to unpack, which is much slower than searching them."""
+    if payload is None or content_type != MSGPACK:
+        return 0
+    return len(payload) if _may_be_in(_needle(text), payload) else 0
+
+
+class _Needle(NamedTuple):
+    """The search text, in each encoding in which it can appear in a payload."""
+
+    plain: bytes
+    in_json: bytes
+    without_escapes: bytes
+    may_be_number: bool
+
+
+@lru_cache(maxsize=16)
+def _needle(text: str) -> _Needle:
+    in_json = json.dumps(text, ensure_ascii=False)[1:-1].encode()
+    may_be_number = _PART_OF_A_NUMBER.fullmatch(text) is not None
+    return _Needle(text.encode(), in_json, _without_escapes(in_json), may_be_number)
+
+
+def _may_be_in(needle: _Needle, packed: bytes) -> bool:
+    return needle.may_be_number or needle.plain in packed
+
+
+def _is_in_json(needle: _Needle, payload: bytes) -> bool:
+    """Whether the search text occurs in a JSON string or number. All other syntax is ignored."""
+    parts = _without_escapes(payload).split(b'"')
+    if needle.without_escapes in b'"'.join(parts[1::2]):
+        return True
+    return needle.may_be_number and needle.plain in b'"'.join(parts[::2])
+
+
+def _without_escapes(payload: bytes) -> bytes:
+    if b"\\" in payload:
+        for escape, byte in _ESCAPES:
+            payload = payload.replace(escape, byte)
+    return payload
+
+
+def _nothing(_value: object) -> None:
+    """Replace a binary value by None, because binary values are not searched."""
