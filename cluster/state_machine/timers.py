@@ -21,12 +21,16 @@ _Rule = Callable[[State], bool]  # See `Timer.run_due`.
 def run_timers(state: State) -> int:
     """Run as many due actions as the log entry's work budget allows. Return how many ran."""
     parts = state.parts
-    _open_gates(state)
+    if state.flow.timers.first is not None:
+        _open_gates(state)
     before = state.units_left
     _apply(state, parts.urgent, before)
-    _apply(state, parts.background, (state.units_left + 1) // 2)
+    left = state.units_left
+    _apply(state, parts.background, (left + 1) // 2)
+    has_background_work = state.units_left < left
     _apply(state, parts.ordinary, state.units_left)
-    _apply(state, parts.background, state.units_left)
+    if has_background_work:
+        _apply(state, parts.background, state.units_left)
     _lease(state)
     return before - state.units_left
 

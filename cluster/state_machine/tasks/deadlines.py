@@ -79,7 +79,7 @@ def evict(state: State) -> bool:
 
 def next_key_ms(state: State) -> int | None:
     """The wall time at which the next idempotency key expires."""
-    return state.keys.next_ms()
+    return state.keys.next_ms() if state.keys.in_order else None
 
 
 def forget_key(state: State) -> bool:
@@ -92,7 +92,7 @@ def forget_key(state: State) -> bool:
 
 def next_submission_ms(state: State) -> int | None:
     """The wall time at which the next period of a unique task ends."""
-    return state.unique_tasks.next_ms()
+    return state.unique_tasks.next_ms() if state.unique_tasks.recent else None
 
 
 def forget_submission(state: State) -> bool:
