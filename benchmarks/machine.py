@@ -21,6 +21,7 @@ from multiprocessing import get_context
 from typing import Any
 
 from benchmarks.machine_parts.measures import measure_flow_control, measure_million, measure_speed
+from benchmarks.machine_parts.submissions import measure_submissions
 from benchmarks.results import Results, say
 from quorate.cluster import compiled
 
@@ -31,6 +32,7 @@ MEASUREMENTS: tuple[tuple[tuple[str, ...], Callable[[int], Results]], ...] = (
         measure_million,
     ),
     (("flow_control_ratio", "flow_control_pause_ms"), measure_flow_control),
+    (("options_validation_ratio", "options_ratio"), measure_submissions),
 )
 KEYS = tuple(key for keys, _ in MEASUREMENTS for key in keys)
 TASKS = 1_000_000
