@@ -20,11 +20,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Command, Complete, Fail, Offer, Register, Submit
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import WorkerLeases
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 
 BATCH_TASKS = 1_000
 PAYLOAD_BYTES = 100

@@ -16,8 +16,8 @@ from typing import Any
 
 from benchmarks.waits import Waits
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.tasks.commands import Submit
 
 KEPT = Policy()
 # Tasks with this policy expire and are deleted within seconds.

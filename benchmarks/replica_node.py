@@ -27,7 +27,7 @@ from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import Moment
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.runtime import tidied
 
 _POLL_SECONDS = 0.002
@@ -108,13 +108,13 @@ class Node:
 
     async def read(self, *, timeout_seconds: float = 10.0) -> dict[str, Any]:
         """Do one linearizable read; return the log index and the time of the answer."""
-        answered = await self._replica.read(Count(), timeout_seconds=timeout_seconds)
+        answered = await self._replica.read(GetCounts(), timeout_seconds=timeout_seconds)
         return {"at": time.monotonic(), "index": answered.index}
 
     async def reach(self, *, index: int, timeout_seconds: float) -> float:
         """Wait until this node has applied *index*, and return the monotonic time at that point."""
         await self._replica.read(
-            Count(),
+            GetCounts(),
             consistency=Consistency.STALE,
             min_index=index,
             timeout_seconds=timeout_seconds,

@@ -5,10 +5,12 @@ An entry is `[version, cluster time, wall time, [[origin, request, [command, …
 that many tasks have in common (a `Kind`: type, queue, priority and so on) are packed separately, as
 bytes, so that they are decoded only once for all these tasks.
 
-An op code is never reused. A new field is added at the end of its command, and is marked with
-`since` in its metadata. Its default value must mean the same as leaving the field out. Such fields
-are omitted from the end of a command if they have their default values, so that older versions of
-Quorate can still read the command.
+Each command declares its op code (`state_machine/registry.py`), and the annotations of its fields
+say how they are converted (`field_conversions.py`).
+
+A new field is added at the end of its command, and is marked with `since` in its metadata. Its
+default value must mean the same as leaving the field out. Such fields are omitted from the end of a
+command if they have their default values, so that older versions of Quorate can still read it.
 
 Each section of a snapshot (see `state_machine/snapshot/format.py`) is packed separately.
 """
@@ -27,9 +29,15 @@ import msgpack
 import msgspec
 
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
-from quorate.cluster.state_machine import commands, queue_commands
-from quorate.cluster.state_machine.commands import Command, SetTypeOptions, Submit, SubmitEach
-from quorate.cluster.state_machine.flow_control import commands as flow_commands
+from quorate.cluster.field_conversions import (
+    NEW_TASKS,
+    Conversions,
+    Convert,
+    for_packing,
+    for_unpacking,
+)
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.hashing import hashed_values
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.new_task import (
@@ -37,65 +45,14 @@ from quorate.cluster.state_machine.new_task import (
     Idempotency,
     Kind,
     NewTask,
-    TypeOptions,
     values_of_extras,
     values_of_kind,
-    values_of_type_options,
+    without_defaults,
 )
-from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queue_commands import ActOnTasks
-from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
-from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.schedules import commands as schedule_commands
-from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.snapshot import reader, writer
 
 ENTRY_VERSION = 1
 KINDS_REMEMBERED_MAX = 16_384  # The size of the two `Kind` caches (packing and unpacking).
-
-# All op codes. Add new ones at the end, and never change or remove one.
-OPS: tuple[tuple[int, type[Command[Any]]], ...] = (
-    (1, commands.Submit),
-    (2, commands.Register),
-    (3, commands.Offer),
-    (4, commands.Heartbeat),
-    (5, commands.Leave),
-    (6, commands.Complete),
-    (7, commands.Fail),
-    (8, commands.Release),
-    (9, commands.Report),
-    (10, commands.Cancel),
-    (11, commands.Retry),
-    (12, commands.Tick),
-    (13, commands.BeginTerm),
-    (14, commands.Drain),
-    (15, queue_commands.PauseQueue),
-    (16, queue_commands.ResumeQueue),
-    (17, queue_commands.PurgeQueue),
-    (18, queue_commands.RetryDead),
-    (19, queue_commands.RemoveDead),
-    (20, commands.Suspend),
-    (21, commands.Resume),
-    (22, commands.RaiseVersion),
-    (23, commands.SetCalendar),
-    (24, commands.SetTypeOptions),
-    (25, queue_commands.ActOnTasks),
-    (26, schedule_commands.PutSchedule),
-    (27, schedule_commands.DeleteSchedule),
-    (28, schedule_commands.PauseSchedule),
-    (29, schedule_commands.ResumeSchedule),
-    (30, schedule_commands.RunSchedule),
-    (31, schedule_commands.PlanSchedules),
-    (32, flow_commands.SetQueue),
-    (33, flow_commands.SetLimit),
-    (34, flow_commands.DeleteLimit),
-    (35, commands.Signed),
-    (36, commands.NoteChange),
-    (37, commands.CompleteBatch),
-    (38, commands.SubmitEach),
-    (39, commands.SetKeyRetention),
-)
 
 
 class Group(NamedTuple):
@@ -123,8 +80,7 @@ def pack_command(command: Command[Any]) -> bytes:
     Raises:
         OverflowError: an integer does not fit into 64 bits.
     """
-    code, values = _PACKERS[type(command)]
-    return _pack((code, *values(command)))
+    return _pack(_plain_command(command))
 
 
 def unpack_commands(packed: Iterable[object]) -> tuple[Command[Any], ...]:
@@ -240,79 +196,33 @@ def _unpack(raw: Any) -> Any:
 def _command(content: Any) -> Command[Any]:
     if not isinstance(content, tuple) or not content or type(content[0]) is not int:
         raise WireError("invalid command: it must be a list that begins with an op code")
-    build = _BUILDERS.get(content[0])
-    if build is None:
+    unpacker = _UNPACKERS.get(content[0])
+    if unpacker is None:
         raise UnsupportedVersion(
-            f"command has op code {content[0]}; this program supports 1 to {OPS[-1][0]}"
+            f"command has op code {content[0]}; this program supports 1 to {max(_UNPACKERS)}"
         )
+    build, conversions = unpacker
     try:
-        return build(*content[1:])
+        return build(*(_converted(content[1:], conversions) if conversions else content[1:]))
     except (TypeError, ValueError) as error:
         raise WireError(f"invalid command with op code {content[0]}: {error}") from error
 
 
-def _submit(tasks: tuple[Any, ...], visible: tuple[str, ...] | None = None) -> Submit:
-    return Submit(tuple([_new_task(task) for task in tasks]), visible)
+def _plain_command(command: Command[Any]) -> tuple[Any, ...]:
+    code, values, conversions = _PACKERS[type(command)]
+    return (code, *(_converted(values(command), conversions) if conversions else values(command)))
 
 
-def _submit_each(tasks: tuple[Any, ...], visible: tuple[str, ...] | None = None) -> SubmitEach:
-    return SubmitEach(tuple([_new_task(task) for task in tasks]), visible)
+def _converted(values: Iterable[Any], conversions: Conversions) -> list[Any]:
+    converted = list(values)
+    for position, convert in conversions:
+        if position < len(converted):
+            converted[position] = convert(converted[position])
+    return converted
 
 
-def _set_type_options(
-    types: tuple[str, ...], rows: tuple[Any, ...], namespace: str
-) -> SetTypeOptions:
-    options = tuple([TypeOptions.of_plain(row) for row in rows])
-    return SetTypeOptions(types, options, namespace)
-
-
-def _set_type_options_values(command: SetTypeOptions) -> tuple[Any, ...]:
-    rows = [values_of_type_options(options) for options in command.options]
-    return command.types, rows, command.namespace
-
-
-def _act_on_tasks(
-    operation_id: str, action: str, wanted: tuple[Any, ...], *rest: str
-) -> ActOnTasks:
-    return ActOnTasks(operation_id, OperationKind(action), TaskFilter.of_plain(wanted), *rest)
-
-
-def _act_on_tasks_values(command: ActOnTasks) -> tuple[Any, ...]:
-    """The fields of *command* to pack.
-
-    Filter fields that older versions of Quorate do not know are omitted from the end if unset.
-    """
-    wanted = _shortened(command.filter, _FILTER_FIELDS, ANY_TASK[_FILTER_FIELDS:])
-    return command.operation_id, command.action, wanted, command.namespace
-
-
-def _put_schedule(name: str, definition: tuple[Any, ...], namespace: str) -> PutSchedule:
-    return PutSchedule(name, Definition.of_plain(definition), namespace)
-
-
-def _put_schedule_values(command: PutSchedule) -> tuple[Any, ...]:
-    return command.name, command.definition.plain, command.namespace
-
-
-def _plan_schedules(plans: tuple[tuple[Any, ...], ...]) -> PlanSchedules:
-    return PlanSchedules(tuple([Plan(*each) for each in plans]))
-
-
-def _set_queue(queue: str, settings: tuple[Any, ...], namespace: str) -> flow_commands.SetQueue:
-    return flow_commands.SetQueue(queue, QueueSettings.of_plain(settings), namespace)
-
-
-def _set_limit(name: str, settings: tuple[Any, ...], namespace: str) -> flow_commands.SetLimit:
-    return flow_commands.SetLimit(name, LimitSettings.of_plain(settings), namespace)
-
-
-def _signed(packed: tuple[Any, ...], by: str) -> commands.Signed[Any]:
-    return commands.Signed(_command(packed), by)
-
-
-def _signed_values(command: commands.Signed[Any]) -> tuple[Any, ...]:
-    code, values = _PACKERS[type(command.command)]
-    return (code, *values(command.command)), command.by
+def _new_tasks(tasks: tuple[Any, ...]) -> tuple[NewTask, ...]:
+    return tuple([_new_task(task) for task in tasks])
 
 
 def _new_task(values: tuple[Any, ...]) -> NewTask:
@@ -335,17 +245,17 @@ def _packed_kind(kind: Kind) -> bytes:
     return _pack(values_of_kind(kind))
 
 
-def _submit_values(command: Submit | SubmitEach) -> tuple[Any, ...]:
-    """The fields of a submission. Each task's `Kind` is packed separately."""
+def _plain_tasks(new_tasks: tuple[NewTask, ...]) -> list[tuple[Any, ...]]:
+    """The values of new tasks. Each task's `Kind` is packed separately."""
     tasks: list[tuple[Any, ...]] = []
     packed_kind, last_kind = b"", None
-    for id_, payload, kind, delay_ms, run_at_ms, extras, key in command.tasks:
+    for id_, payload, kind, delay_ms, run_at_ms, extras, key in new_tasks:
         # Skip the cache for a repeated `Kind`, because a lookup hashes all of its fields.
         if kind is not last_kind:
             packed_kind, last_kind = _packed_kind(kind), kind
         extra_values = None if extras is None else values_of_extras(extras)
         tasks.append((id_, payload, packed_kind, delay_ms, run_at_ms, extra_values, key))
-    return (tasks,) if command.visible is None else (tasks, command.visible)
+    return tasks
 
 
 def _array_header(length: int) -> bytes:
@@ -364,46 +274,24 @@ def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
         return lambda _command: ()
     # Given a single name, `attrgetter` returns the bare value instead of a tuple.
     values: Callable[[Any], Any] = attrgetter(*names)
-    later = tuple(field.default for field in fields(command_type) if "since" in field.metadata)
-    if later:
-        first = len(names) - len(later)
-        return lambda command: _shortened(values(command), first, later)
+    keep = sum(["since" not in field.metadata for field in fields(command_type)])
+    if keep < len(names):
+        defaults = tuple([field.default for field in fields(command_type)])
+        return lambda command: without_defaults(values(command), defaults, keep=keep)
     return values if len(names) > 1 else lambda command: (values(command),)
-
-
-def _shortened(values: tuple[Any, ...], first: int, later: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return *values* without the trailing values that equal their defaults.
-
-    Values before the index *first* are always kept. *later* contains the defaults of the values
-    from that index on.
-    """
-    count = len(values)
-    while count > first and values[count - 1] == later[count - 1 - first]:
-        count -= 1
-    return values[:count]
 
 
 # This gives the same bytes as `msgpack`, and is three times as fast.
 _pack: Final = msgspec.msgpack.encode
 _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time.
 _TASK_FIELDS: Final = len(NewTask._fields)
-# The number of `TaskFilter` fields that every version of Quorate supports.
-_FILTER_FIELDS = TaskFilter._fields.index("error")
-_PACKERS = {command_type: (code, _values(command_type)) for code, command_type in OPS}
-_PACKERS[Submit] = (1, _submit_values)
-_PACKERS[SubmitEach] = (38, _submit_values)
-_PACKERS[SetTypeOptions] = (24, _set_type_options_values)
-_PACKERS[ActOnTasks] = (25, _act_on_tasks_values)
-_PACKERS[commands.Signed] = (35, _signed_values)
-_PACKERS[PutSchedule] = (26, _put_schedule_values)
-_BUILDERS: dict[int, Callable[..., Command[Any]]] = dict(OPS) | {
-    1: _submit,
-    24: _set_type_options,
-    25: _act_on_tasks,
-    26: _put_schedule,
-    31: _plan_schedules,
-    32: _set_queue,
-    33: _set_limit,
-    35: _signed,
-    38: _submit_each,
+_TO_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _plain_tasks, Command: _plain_command}
+_FROM_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _new_tasks, Command: _command}
+_PACKERS: Final[dict[Any, tuple[int, Convert, Conversions]]] = {
+    command_type: (declared.code, _values(command_type), for_packing(command_type, _TO_PLAIN))
+    for command_type, declared in COMMANDS.items()
+}
+_UNPACKERS: Final[dict[int, tuple[Callable[..., Command[Any]], Conversions]]] = {
+    declared.code: (command_type, for_unpacking(command_type, _FROM_PLAIN))
+    for command_type, declared in COMMANDS.items()
 }

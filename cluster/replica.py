@@ -13,7 +13,6 @@ from typing import TypeVar
 
 from quorate.cluster.errors import ChangeRefused, MemberUnknown
 from quorate.cluster.participant import Participant
-from quorate.cluster.replication.admission import Traffic
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.status import ClusterStatus, Usage, usage
@@ -23,6 +22,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.registry import Traffic
 
 R = TypeVar("R")
 A = TypeVar("A")

@@ -19,8 +19,8 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import Policy
-from quorate.cluster.state_machine.queries import Count
-from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 WAITING = (1_000, 100_000, 1_000_000)
 ROUNDS = 200  # In each round, a hundred tasks are submitted, leased and completed.
@@ -205,7 +205,7 @@ def _load(driver: Driver, file: Path) -> float:
             driver.timed("load", lambda section=section: loader.feed(section))  # type: ignore[misc]
             driver.tidy_at_times()
     loaded = loader.finish()
-    assert loaded.answer(Count()).by_status, "the loaded state machine has no tasks"
+    assert loaded.answer(GetCounts()).by_status, "the loaded state machine has no tasks"
     remains = driver.timed("replace", lambda: driver.machine.become(loaded))
     is_left = True
     while is_left:

@@ -18,18 +18,17 @@ from quorate.chaos.checkers.evidence import Entry, Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
-    Command,
     Complete,
     Fail,
-    Refused,
     Release,
     Retry,
     Submit,
     Submitted,
 )
-from quorate.cluster.state_machine.machine import StateMachine
 
 Deed = tuple[str, str, int | None]  # The operation's name, the task id, and the lease token if any.
 

@@ -18,9 +18,9 @@ from typing import Any
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.bugs.patching import Patch, Planted, replace, replace_command
 from quorate.cluster.raft import storage
-from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.node.cli import main
 
 HELD_BYTES = 64 * 1024  # A common buffer size for files.
@@ -50,13 +50,13 @@ def _apply_holds_the_loop(stack: ExitStack) -> None:
     """Block the event loop while a submission is applied, as a blocking network call would."""
 
     def make(original: Any) -> Any:
-        def submit(state: Any, command: commands.Submit) -> Any:
+        def submit(state: Any, command: Submit) -> Any:
             time.sleep(APPLY_SECONDS)
             return original(state, command)
 
         return submit
 
-    replace_command(stack, commands.Submit, make)
+    replace_command(stack, Submit, make)
 
 
 def _clock_of_its_own(stack: ExitStack) -> None:

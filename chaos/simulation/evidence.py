@@ -14,21 +14,20 @@ from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.chaos.simulation.history import Attempt, Kind, Outcome
 from quorate.chaos.simulation.hosts.cluster import Cluster
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
-    Command,
     Complete,
     Fail,
-    Refused,
     Release,
     Retry,
     Submit,
 )
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import GetTask
-from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RetryDead
 
 _TYPES = {Outcome.OK: Type.OK, Outcome.FAIL: Type.FAIL}
 _VERBS: dict[type[Command[Any]], str] = {

@@ -37,8 +37,8 @@ from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster.raft import log_replication
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 
 # After all faults are healed, a membership change in progress must finish within this time.
 CHANGE_SECONDS = 30.0

@@ -10,33 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from enum import StrEnum
 from types import MappingProxyType
-from typing import Any
 
 from quorate.cluster.errors import Overloaded
-from quorate.cluster.state_machine.commands import Command, Submit, SubmitEach
-
-
-class Traffic(StrEnum):
-    """The classes of traffic, in the order in which they are refused."""
-
-    SUBMISSION = "submissions"
-    READ = "reads"
-    UPKEEP = "completions and heartbeats"  # All commands that are not submissions.
-
-    __hash__ = str.__hash__  # Faster in lookups than `Enum.__hash__`, which is a Python function.
-
+from quorate.cluster.state_machine.registry import Traffic
 
 # Requests of each traffic class are refused once the backlog is this many quarters full.
 _QUARTERS: Mapping[Traffic, int] = MappingProxyType(
     {Traffic.SUBMISSION: 2, Traffic.READ: 3, Traffic.UPKEEP: 4}
 )
-
-
-def traffic_of(command: Command[Any]) -> Traffic:
-    """The traffic class of a command."""
-    return Traffic.SUBMISSION if isinstance(command, (Submit, SubmitEach)) else Traffic.UPKEEP
 
 
 class Backlog:

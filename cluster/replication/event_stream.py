@@ -17,9 +17,14 @@ from typing import NamedTuple, Protocol, Self
 
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.recent_events import History
+from quorate.cluster.state_machine.event_queries import (
+    Events,
+    EventsAfter,
+    EventsGone,
+    GetEventSpan,
+)
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.queries import Events, EventsAfter, EventsGone, Span
 
 
 class From(Enum):
@@ -164,7 +169,7 @@ class Watches:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._history = History(machine.answer(Span()).newest)
+        self._history = History(machine.answer(GetEventSpan()).newest)
         self._open: dict[Watch, None] = {}
         self._subscribers: list[Subscriber] = []
 
@@ -183,7 +188,7 @@ class Watches:
         Raises:
             EventsLost: events after this position are no longer kept.
         """
-        span = self._machine.answer(Span())
+        span = self._machine.answer(GetEventSpan())
         if after is From.NOW:
             after = span.newest
         elif after is From.OLDEST:
@@ -204,7 +209,7 @@ class Watches:
         if found is not None:
             return Happened(first, self._history.groups(found, last))
         # Fall back on the state machine, which after a restart has events that `_history` lacks.
-        oldest = max(self._machine.answer(Span()).oldest, start)
+        oldest = max(self._machine.answer(GetEventSpan()).oldest, start)
         page = self._machine.answer(EventsAfter(oldest))
         assert isinstance(page, Events)
         return Happened(first if oldest == start else oldest.index + 1, [page.events])
@@ -226,7 +231,7 @@ class Watches:
         """After installing a snapshot, publish the skipped events if the new state has them all."""
         page = self._machine.answer(EventsAfter(self._history.newest))
         if isinstance(page, EventsGone):
-            self._history.restart(self._machine.answer(Span()).newest)
+            self._history.restart(self._machine.answer(GetEventSpan()).newest)
             for subscriber in self._subscribers:
                 subscriber.missed()
         else:

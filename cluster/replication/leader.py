@@ -27,9 +27,12 @@ from quorate.cluster.clock import MajorityClock
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import Overloaded, UnsupportedVersion
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.replication.admission import Backlog, Traffic, traffic_of
-from quorate.cluster.state_machine.commands import BeginTerm, Command, Tick
+from quorate.cluster.replication.admission import Backlog
+from quorate.cluster.state_machine.commands import Command, Tick
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import Deadline, StateMachine
+from quorate.cluster.state_machine.registry import Traffic
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 
 logger = logging.getLogger(__name__)
 
@@ -312,7 +315,7 @@ class Leading:
         self._driver.tell(handed.peer, ["refuse", handed.origin, handed.number, is_overloaded])
 
     def _is_too_much(self, commands: Sequence[Command[Any]]) -> bool:
-        is_submission = any(traffic_of(each) is Traffic.SUBMISSION for each in commands)
+        is_submission = any(COMMANDS[type(each)].traffic is Traffic.SUBMISSION for each in commands)
         try:
             self.backlog.check(Traffic.SUBMISSION if is_submission else Traffic.UPKEEP)
         except Overloaded:

@@ -11,13 +11,14 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
+from quorate.cluster.codec import LogEntry
 from quorate.cluster.raft import membership
 from quorate.cluster.raft.log import PLACEHOLDER, REGULAR, Log, entry_gone
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import Entry
-from quorate.cluster.replication.entry_descriptions import describe
 from quorate.cluster.replication.event_stream import Happened
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.handlers import COMMANDS
 
 ENTRIES_MAX = 1_000  # The maximum number of entries on a page.
 BYTES_MAX = 4 * 1024 * 1024  # The maximum page size, unless the first entry alone is larger.
@@ -179,4 +180,17 @@ def _of_the_cluster(content: bytes) -> dict[str, Any]:
     return {
         "op": "configure",
         "members": [{"id": member.id, "raft": member.raft} for member in members],
+    }
+
+
+def describe(entry: LogEntry) -> dict[str, Any]:
+    """The entry as plain values, without the content of payloads and `meta`."""
+    return {
+        "cluster_time_ms": entry.cluster_time_ms,
+        "wall_time_ms": entry.wall_time_ms,
+        "commands": [
+            {"op": command.op, "origin": group.origin, **COMMANDS[type(command)].describe(command)}
+            for group in entry.groups
+            for command in group.commands
+        ],
     }

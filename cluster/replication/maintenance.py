@@ -16,11 +16,13 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
-from quorate.cluster.state_machine.commands import Command, Resume, SetKeyRetention, Suspend, Tick
+from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import Count
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
+from quorate.cluster.state_machine.scheduling.commands import ResumeNode, SuspendNode
+from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 logger = logging.getLogger(__name__)
 
@@ -141,7 +143,11 @@ class Maintenance:
         before, self._quiet_index = self._quiet_index, self._machine.applied_index
         if before != self._quiet_index:
             return None
-        return Tick() if dict(self._machine.answer(Count()).by_status)[TaskStatus.PENDING] else None
+        return (
+            Tick()
+            if dict(self._machine.answer(GetCounts()).by_status)[TaskStatus.PENDING]
+            else None
+        )
 
     def _suspension(self, now: float) -> Command[Any] | None:
         for node, is_suspended in self._machine.worker_nodes.items():
@@ -149,8 +155,8 @@ class Maintenance:
             heard_at = now if is_self else self._heard.get(node, self._began)
             is_silent = now - heard_at > SILENCE_SECONDS
             if is_silent and not is_suspended:
-                return Suspend(node)
+                return SuspendNode(node)
             is_linked = is_self or node in self._driver.mesh.connections
             if is_suspended and is_linked and not is_silent:
-                return Resume(node)
+                return ResumeNode(node)
         return None

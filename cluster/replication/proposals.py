@@ -28,10 +28,12 @@ from quorate.cluster import codec
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.replication.admission import Backlog, Traffic, traffic_of
+from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.leader import Handed, Leading
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.connection import PeerConnection
 
 PARCEL_COMMANDS_MAX: Final = 1_000
@@ -97,7 +99,7 @@ class Proposals:
         """Propose *command*. See `Replica.propose_nowait`."""
         if self._is_stopped:
             raise NoQuorum("this node is stopping: use another node")
-        traffic = traffic_of(command)
+        traffic = COMMANDS[type(command)].traffic
         self.check_backlog(traffic)
         packed = codec.pack_command(command)
         proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)

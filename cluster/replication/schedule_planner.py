@@ -22,7 +22,12 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_moments import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
-from quorate.cluster.state_machine.schedules.records import MOMENTS_MIN, ScheduleKey, Timing
+from quorate.cluster.state_machine.schedules.records import (
+    MOMENTS_MIN,
+    ScheduleKey,
+    Schedules,
+    Timing,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -67,7 +72,7 @@ class SchedulePlanner:
         """On the leader, schedule a planning step if there is work to do. Called often."""
         if self._next_step is not None or self._leading.is_busy(Duty.SCHEDULES):
             return
-        is_any = self._working or self._plans or self._machine.unplanned_schedules
+        is_any = self._working or self._plans or self._machine.state.of(Schedules).unplanned
         if is_any or self._compares_next is not None:
             self._next_step = self._loop.call_later(0, self._step)
 

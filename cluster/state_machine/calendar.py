@@ -14,7 +14,12 @@ from __future__ import annotations
 from typing import NamedTuple, overload
 
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    all_queues,
+)
 from quorate.cluster.state_machine.state import State
 
 # The first state machine version in which `run_at` dates use calendar time, not wall time.
@@ -34,6 +39,9 @@ class SetBack(NamedTuple):
     hides_outage: bool  # See `SetCalendar`.
 
 
+@handles(
+    SetCalendar, code=23, since=DATES_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
 def set_offset(state: State, command: SetCalendar) -> Noted:
     """Set the calendar offset: the time on the nodes' system clocks minus wall time."""
     if command.offset_ms == state.calendar_offset_ms:

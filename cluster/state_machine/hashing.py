@@ -14,11 +14,26 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
 
-from quorate.cluster.state_machine import commands, queue_commands
-from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.commands import Noted, Refused, Ticked
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control.commands import SettingsChanged
+from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.schedules.commands import ScheduleChanged
+from quorate.cluster.state_machine.scheduling.commands import (
+    Draining,
+    Left,
+    Offered,
+    PauseChanged,
+    Registered,
+    Renewed,
+)
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    BatchCompleted,
+    Removed,
+    Submitted,
+    SubmittedTask,
+)
 
 CODES_FROM: Final = 4  # The first state machine version whose hash covers no messages.
 
@@ -81,20 +96,20 @@ _RELEASED_REPLIES: Final[Mapping[type, Callable[[Any], Any]]] = MappingProxyType
     {
         Refused: _released_refusal,
         tuple: _released_replies,
-        commands.Submitted: lambda reply: [_released_replies(reply.tasks)],
-        commands.SubmittedTask: _fields("task_id status is_duplicate"),
-        commands.Registered: _fields("worker_id"),
-        commands.Offered: lambda reply: [list(map(_released_lease, reply.leases))],
-        commands.Renewed: _fields("cancel lost drain"),
-        commands.Left: _fields("task_ids"),
-        commands.Draining: _fields("task_ids"),
-        commands.Accepted: _fields("task_id status is_duplicate"),
-        commands.BatchCompleted: _fields("refused"),
-        commands.Ticked: _fields("units"),
-        commands.Noted: _fields("is_news"),
-        queue_commands.PauseChanged: _fields("queue is_paused is_duplicate"),
-        queue_commands.Started: _fields("operation_id is_duplicate"),
-        queue_commands.Removed: _fields("task_id"),
+        Submitted: lambda reply: [_released_replies(reply.tasks)],
+        SubmittedTask: _fields("task_id status is_duplicate"),
+        Registered: _fields("worker_id"),
+        Offered: lambda reply: [list(map(_released_lease, reply.leases))],
+        Renewed: _fields("cancel lost drain"),
+        Left: _fields("task_ids"),
+        Draining: _fields("task_ids"),
+        Accepted: _fields("task_id status is_duplicate"),
+        BatchCompleted: _fields("refused"),
+        Ticked: _fields("units"),
+        Noted: _fields("is_news"),
+        PauseChanged: _fields("queue is_paused is_duplicate"),
+        Started: _fields("operation_id is_duplicate"),
+        Removed: _fields("task_id"),
         SettingsChanged: _fields("name is_new is_duplicate"),
         ScheduleChanged: _fields("name is_new is_duplicate"),
     }

@@ -20,45 +20,28 @@ is a bug.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
-from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine import (
     calendar,
-    commands,
-    queries,
-    queue_commands,
-    searches,
     timers,
-    versions,
-    views,
 )
 from quorate.cluster.state_machine.all_parts import PARTS
-from quorate.cluster.state_machine.commands import Command, NoteChange, Noted, Signed, Tick, Ticked
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.flow_control import changes as flow_changes
-from quorate.cluster.state_machine.flow_control import commands as flow_commands
-from quorate.cluster.state_machine.flow_control import queries as flow_queries
+from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.memory.freeing import let_go
 from quorate.cluster.state_machine.model import Moment
-from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.schedules import changes as schedule_changes
-from quorate.cluster.state_machine.schedules import commands as schedule_commands
-from quorate.cluster.state_machine.schedules import due_moments
-from quorate.cluster.state_machine.schedules import queries as schedule_queries
-from quorate.cluster.state_machine.schedules.records import Schedules
-from quorate.cluster.state_machine.scheduling import paused_queues, scheduler, workers
+from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, outcomes, submissions
 
 A = TypeVar("A")
 
 HASH_BYTES = 16
-SIGNED_FROM = 3  # The first state machine version whose events say who caused them.
 TERMS_FROM = 4  # The first state machine version that records where terms start.
 TERMS_MAX = 256  # For how many terms it does so.
 
@@ -149,11 +132,6 @@ class StateMachine:
         return bool(self.state.ready.suspects)
 
     @property
-    def unplanned_schedules(self) -> int:
-        """How many schedules are waiting for the leader to compute their next run times."""
-        return len(self.state.of(Schedules).unplanned)
-
-    @property
     def calendar_offset_ms(self) -> int:
         """Calendar time minus wall time."""
         return self.state.calendar_offset_ms
@@ -194,7 +172,7 @@ class StateMachine:
         replies = []
         fresh = state.groups.fresh
         for command in commands:
-            replies.append(_COMMANDS[type(command)](state, command))
+            replies.append(COMMANDS[type(command)].handler(state, command))
             if fresh:
                 scheduler.match(state)
         timers.run_timers(state)
@@ -205,7 +183,7 @@ class StateMachine:
 
     def answer(self, query: Query[A]) -> A:
         """Answer *query* from the current state, without changing it."""
-        answer: A = _QUERIES[type(query)](self.state, query)
+        answer: A = QUERIES[type(query)].handler(self.state, query)
         return answer
 
     def next_deadline(self) -> Deadline:
@@ -231,95 +209,3 @@ class StateMachine:
         running.update(raw)
         running.update(outcome)
         self.state_hash = running.digest()
-
-
-def _tick(state: State, _command: Tick) -> Ticked:
-    return Ticked(timers.run_timers(state))
-
-
-def _signed(state: State, command: Signed[Any]) -> Any:
-    if state.machine_version >= SIGNED_FROM:
-        state.actor = command.by
-    reply = _COMMANDS[type(command.command)](state, command.command)
-    state.actor = None
-    return reply
-
-
-def _note_change(state: State, command: NoteChange) -> Noted:
-    if state.machine_version < SIGNED_FROM:
-        return Noted(is_news=False)
-    state.happened_to_cluster("cluster_changed", node=command.node, error=command.change)
-    return Noted(is_news=True)
-
-
-_COMMANDS: Mapping[type[Command[Any]], Callable[[State, Any], Any]] = MappingProxyType(
-    {
-        commands.Submit: submissions.submit,
-        commands.SubmitEach: submissions.submit_each,
-        commands.SetKeyRetention: submissions.set_key_retention,
-        commands.Register: workers.register,
-        commands.Offer: workers.offer,
-        commands.Heartbeat: workers.heartbeat,
-        commands.Drain: workers.drain,
-        commands.Leave: workers.leave,
-        commands.Complete: outcomes.complete,
-        commands.CompleteBatch: outcomes.complete_batch,
-        commands.Fail: outcomes.fail,
-        commands.Release: outcomes.release,
-        commands.Report: outcomes.report,
-        commands.Cancel: cancel_and_retry.cancel,
-        commands.Retry: cancel_and_retry.retry,
-        commands.BeginTerm: workers.begin_term,
-        queue_commands.PauseQueue: paused_queues.pause,
-        queue_commands.ResumeQueue: paused_queues.resume,
-        queue_commands.PurgeQueue: bulk_operations.purge_queue,
-        queue_commands.RetryDead: bulk_operations.retry_dead,
-        queue_commands.ActOnTasks: bulk_operations.act_on_tasks,
-        queue_commands.RemoveDead: cancel_and_retry.remove_dead,
-        commands.Tick: _tick,
-        commands.Signed: _signed,
-        commands.NoteChange: _note_change,
-        commands.Suspend: workers.suspend,
-        commands.Resume: workers.resume,
-        commands.RaiseVersion: versions.raise_version,
-        commands.SetCalendar: calendar.set_offset,
-        commands.SetTypeOptions: workers.set_type_options,
-        schedule_commands.PutSchedule: schedule_changes.put,
-        schedule_commands.DeleteSchedule: schedule_changes.delete,
-        schedule_commands.PauseSchedule: schedule_changes.pause,
-        schedule_commands.ResumeSchedule: schedule_changes.resume,
-        schedule_commands.RunSchedule: schedule_changes.run,
-        schedule_commands.PlanSchedules: due_moments.plan,
-        flow_commands.SetQueue: flow_changes.set_queue,
-        flow_commands.SetLimit: flow_changes.set_limit,
-        flow_commands.DeleteLimit: flow_changes.delete_limit,
-    }
-)
-
-_QUERIES: Mapping[type[Query[Any]], Callable[[State, Any], Any]] = MappingProxyType(
-    {
-        queries.GetTask: views.get_task,
-        queries.ListTasks: searches.list_tasks,
-        queries.CountTasks: searches.count_tasks,
-        queries.ListFailures: searches.list_failures,
-        queries.GetWorker: views.get_worker,
-        queries.ListWorkers: views.list_workers,
-        queries.WorkerLeases: views.worker_leases,
-        queries.Count: views.count,
-        queries.ListDurations: views.list_durations,
-        queries.Timeline: views.timeline,
-        queries.Span: views.span,
-        queries.EventsAfter: views.events_after,
-        queries.GetQueue: views.get_queue,
-        queries.ListQueues: views.list_queues,
-        queries.ListDead: views.list_dead,
-        queries.GetOperation: views.get_operation,
-        schedule_queries.GetSchedule: schedule_queries.get,
-        schedule_queries.ListSchedules: schedule_queries.list_page,
-        schedule_queries.CountSchedules: schedule_queries.count,
-        schedule_queries.ListUnplanned: schedule_queries.list_unplanned,
-        schedule_queries.ListZoned: schedule_queries.list_zoned,
-        flow_queries.GetLimit: flow_queries.get,
-        flow_queries.ListLimits: flow_queries.list_page,
-    }
-)

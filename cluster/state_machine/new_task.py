@@ -160,16 +160,16 @@ class TypeOptions(NamedTuple):
             return options
         return options._replace(backoff=Backoff(*options.backoff))
 
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The values to serialize. Older releases can read them if no newer field is set."""
+        return without_defaults(self, _NO_TYPE_OPTIONS, keep=TYPE_OPTIONS_FIELDS_V3)
+
 
 # The bit of each option in `Kind.left_out`.
 LEFT_OUT_BITS: Final = {name: 1 << place for place, name in enumerate(TypeOptions._fields[1:])}
 TYPE_OPTIONS_FIELDS_V3: Final = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")
-
-
-def values_of_type_options(options: TypeOptions) -> tuple[Any, ...]:
-    """The values to serialize. Older releases can read them if no newer field is set."""
-    return without_defaults(options, _NO_TYPE_OPTIONS, keep=TYPE_OPTIONS_FIELDS_V3)
 
 
 class UniqueAmong(StrEnum):

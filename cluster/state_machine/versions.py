@@ -57,12 +57,18 @@ Version 4:
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, RaiseVersion
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    all_queues,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import suspects
 
 NEWEST_VERSION = 4  # The newest version that this program supports.
 
 
+@handles(RaiseVersion, code=22, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
 def raise_version(state: State, command: RaiseVersion) -> Noted:
     """Switch to a later state machine version. The version never goes down."""
     if command.version <= state.machine_version:

@@ -13,21 +13,15 @@ from dataclasses import replace
 from typing import Any
 
 from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.queries import (
-    Counts,
-    ListDead,
-    ListQueues,
-    ListWorkers,
-    Query,
-    Sees,
-    Span,
-)
-from quorate.cluster.state_machine.schedules.queries import ListSchedules
+from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers
+from quorate.cluster.state_machine.tasks.queries import Counts
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE, Reading
 
 Read = Callable[[Query[Any], Reading], Awaitable[Answered[Any]]]
-Listing = ListQueues | ListWorkers | ListSchedules | ListDead  # Their pages begin with the records.
+Listing = Any  # A query with `cursor` and `limit`, whose answer is a page `(records, next)`.
 
 
 async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered[Any]:
@@ -43,7 +37,7 @@ async def visible_page(read: Read, query: Listing, reading: Reading) -> Answered
 
 async def visible_counts(read: Read, sees: Sees, reading: Reading) -> Answered[Counts]:
     """The counts of the visible queues and workers. Queues do not count removed tasks."""
-    begun = await read(Span(), reading)
+    begun = await read(GetEventSpan(), reading)
     tasks = Counter(dict.fromkeys(TaskStatus, 0))
     async for queue in _all(read, ListQueues(LIST_LIMIT_MAX, sees=sees)):
         tasks.update(dict(queue.by_status))

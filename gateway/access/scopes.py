@@ -8,55 +8,52 @@
 - If a task names no queue, the queue of its type is checked and written into the command. So the
   task cannot follow its type into another queue later.
 
-If this module has no rule for a command or query, these callers may not use it.
+Each command and query declares what it touches (`cluster/state_machine/scope.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Answered, Consistency
-from quorate.cluster.state_machine import commands, queries, queue_commands
-from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.flow_control import commands as flow_commands
-from quorate.cluster.state_machine.flow_control import queries as flow_queries
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
-from quorate.cluster.state_machine.schedules import commands as schedule_commands
-from quorate.cluster.state_machine.schedules import queries as schedule_queries
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.scope import (
+    AddsTasks,
+    AddsTasksLater,
+    ChoosesName,
+    Hides,
+    ScopeItem,
+    UsesQueue,
+    UsesRecord,
+    UsesTask,
+    UsesWorker,
+)
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.access.callers import Caller
-from quorate.gateway.access.listings import Listing, Read, visible_counts, visible_page
-from quorate.gateway.schema.problems import Problem
+from quorate.gateway.access.listings import Read, visible_counts, visible_page
+from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
 
 A = TypeVar("A")
 R = TypeVar("R")
 
-# Commands, grouped by what they refer to, such as a task or a worker.
-_OF_TASK = (
-    *(commands.Cancel, commands.Retry, queue_commands.RemoveDead),
-    *(commands.Complete, commands.Fail, commands.Release, commands.Report),
-)
-_OF_WORKER = (commands.Heartbeat, commands.Leave, commands.Drain)
-_OF_SCHEDULE = (
-    *(schedule_commands.DeleteSchedule, schedule_commands.PauseSchedule),
-    *(schedule_commands.ResumeSchedule, schedule_commands.RunSchedule),
-)
-_OF_QUEUE = (
-    *(queue_commands.PauseQueue, queue_commands.ResumeQueue, queue_commands.PurgeQueue),
-    *(queue_commands.RetryDead, flow_commands.SetQueue),
-)
-
 
 def needs_fresh_state(command: Command[Any]) -> bool:
     """Whether the queue of *command* can change, so that `allowed` needs an up-to-date state."""
-    if isinstance(command, commands.Submit | commands.SubmitEach):
-        return any(new.kind.left_out & QUEUE_LEFT_OUT for new in command.tasks)
-    return isinstance(command, (schedule_commands.PutSchedule, *_OF_SCHEDULE))
+    return any(map(_can_move, COMMANDS[type(command)].scope(command)))
+
+
+def _can_move(item: ScopeItem) -> bool:
+    if isinstance(item, AddsTasks):
+        return any(new.kind.left_out & QUEUE_LEFT_OUT for new in item.tasks)
+    return isinstance(item, AddsTasksLater | UsesRecord)
 
 
 async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Command[R]:
@@ -67,13 +64,19 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
             record has the name of a new one.
         QuorateError: as `Replica.read`.
     """
-    if isinstance(command, commands.Submit | commands.SubmitEach):
-        tasks = _allowed_tasks(replica, caller, command.tasks)
-        return cast("Command[R]", replace(command, tasks=tasks))
-    if isinstance(command, schedule_commands.PutSchedule):
-        return cast("Command[R]", _allowed_schedule(replica, caller, command))
-    await _check_command(replica, caller, command)
-    return command
+    limited: Any = command
+    for item in COMMANDS[type(command)].scope(command):
+        if isinstance(item, AddsTasks):
+            limited = replace(limited, tasks=_allowed_tasks(replica, caller, item.tasks))
+        elif isinstance(item, AddsTasksLater):
+            kind = item.kind
+            queue = _allowed_queue(replica, caller, kind)
+            limited = item.with_kind(
+                kind._replace(queue=queue, left_out=kind.left_out & ~QUEUE_LEFT_OUT)
+            )
+        else:
+            await _check(replica, caller, item)
+    return cast("Command[R]", limited)
 
 
 def _allowed_tasks(
@@ -94,18 +97,6 @@ def _allowed_tasks(
     return tuple([new._replace(kind=settled[new.kind]) for new in tasks])
 
 
-def _allowed_schedule(
-    replica: Replica, caller: Caller, command: schedule_commands.PutSchedule
-) -> schedule_commands.PutSchedule:
-    kind = command.definition.kind
-    queue = _allowed_queue(replica, caller, kind)
-    known = replica.machine.answer(schedule_queries.GetSchedule(command.name))
-    if known is not None and not _sees_queue_of(caller, known):
-        raise _in_use("id_conflict", command.name)
-    kind = kind._replace(queue=queue, left_out=kind.left_out & ~QUEUE_LEFT_OUT)
-    return replace(command, definition=command.definition._replace(kind=kind))
-
-
 def _allowed_queue(replica: Replica, caller: Caller, kind: Kind) -> str:
     """Return the queue of a new task, or refuse it."""
     queue = replica.machine.state.type_options.queue_of(kind)
@@ -116,40 +107,25 @@ def _allowed_queue(replica: Replica, caller: Caller, kind: Kind) -> str:
     return queue
 
 
-async def _check_command(replica: Replica, caller: Caller, command: Command[Any]) -> None:
-    match command:
-        case commands.Register(worker_id=worker_id, queues=queues):
-            for queue in queues:
-                caller.check_queue(queue, advice=". Choose the worker's queues with --queues")
-            worker = await _find(replica, queries.GetWorker(worker_id))
-            if worker is not None and not _sees_worker(caller, worker):
-                raise _in_use("id_conflict", worker_id)
-        case commands.CompleteBatch(results=results):
-            for task_id, _, _ in results:
-                await check_task(replica, caller, task_id)
-        case queue_commands.ActOnTasks(operation_id=operation_id, filter=wanted):
-            caller.check_queue(wanted.queue)
-            operation = await _find(replica, queries.GetOperation(operation_id))
-            if operation is not None and not _sees_queue_of(caller, operation):
-                raise _in_use("operation_conflict", operation_id)
+async def _check(replica: Replica, caller: Caller, item: ScopeItem) -> None:
+    match item:
+        case UsesQueue(queue, advice):
+            caller.check_queue(queue, advice=advice)
+        case UsesTask(task_id):
+            await check_task(replica, caller, task_id)
+        case UsesWorker(worker_id):
+            await check_worker(replica, caller, worker_id)
+        case UsesRecord(query, unknown):
+            record = replica.machine.answer(query)
+            if record is None or not _sees(caller, record):
+                raise of_refusal(unknown, {})
+        case ChoosesName(query, name, conflict):
+            record = await _find(replica, query)
+            if record is not None and not _sees(caller, record):
+                # The error tells nothing else about the hidden record.
+                raise of_refusal(Refused(conflict, f"{name} is in use: choose another"), {})
         case _:
-            await _check_named(replica, caller, command)
-
-
-async def _check_named(replica: Replica, caller: Caller, command: Command[Any]) -> None:
-    """Check a command that names one queue, task, worker or schedule."""
-    if isinstance(command, _OF_QUEUE):
-        caller.check_queue(command.queue)
-    elif isinstance(command, _OF_TASK):
-        await check_task(replica, caller, command.task_id)
-    elif isinstance(command, _OF_WORKER):
-        await check_worker(replica, caller, command.worker_id)
-    elif isinstance(command, _OF_SCHEDULE):
-        known = replica.machine.answer(schedule_queries.GetSchedule(command.name))
-        if known is None or not _sees_queue_of(caller, known):
-            raise Problem("schedule_unknown", f"there is no schedule {command.name}")
-    else:
-        caller.check_all_queues()
+            caller.check_all_queues()
 
 
 async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
@@ -158,7 +134,7 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
     Raises:
         Problem: 404.
     """
-    task = await _find(replica, queries.GetTask(task_id))
+    task = await _find(replica, GetTask(task_id))
     if task is None or not caller.may_use(task.queue):
         raise unknown_task(task_id)
 
@@ -169,8 +145,8 @@ async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None
     Raises:
         Problem: 404.
     """
-    worker = await _find(replica, queries.GetWorker(worker_id))
-    if worker is None or not _sees_worker(caller, worker):
+    worker = await _find(replica, GetWorker(worker_id))
+    if worker is None or not _sees(caller, worker):
         raise unknown_worker(worker_id)
 
 
@@ -184,30 +160,10 @@ def unknown_worker(worker_id: str) -> Problem:
     return Problem("worker_unknown", f"there is no worker {worker_id}")
 
 
-def _in_use(code: str, name: str) -> Problem:
-    """The error for a name that a hidden record has. It tells nothing else about that record."""
-    return Problem(code, f"{name} is in use: choose another")
-
-
 async def _find(replica: Replica, query: Query[A | None]) -> A | None:
     """Run *query* on local state. If it finds nothing, repeat it as a linearizable read."""
     found = (await replica.read(query, consistency=Consistency.STALE)).value
     return found if found is not None else (await replica.read(query)).value
-
-
-# Queries that count tasks. The caller must specify a queue for these.
-_COUNTING = (queries.CountTasks, queries.ListFailures)
-# Lists from which the state machine leaves out what the caller may not see.
-_LISTS = (
-    *(queries.ListTasks, queries.ListQueues),
-    *(queries.ListWorkers, schedule_queries.ListSchedules),
-)
-# Queries that need no check here. Either they reveal nothing about any queue, or the caller's
-# access has already been checked.
-_UNLIMITED = (
-    queries.Span,
-    *(flow_queries.GetLimit, flow_queries.ListLimits),
-)
 
 
 async def answer(
@@ -218,52 +174,27 @@ async def answer(
     Raises:
         Problem: as `allowed`, or 403 if the answer cannot be limited to the caller's queues.
     """
-    if isinstance(query, queries.Count):
+    declared = QUERIES[type(query)]
+    for item in declared.scope(query):
+        await _check(replica, caller, item)
+    if Hides.COUNTS in declared.hides:
         return cast("Answered[A]", await visible_counts(read, caller.may_use, reading))
-    await _check_query(replica, caller, query)
-    limited: Query[Any] = query
-    if isinstance(limited, _LISTS):
+    limited: Any = query
+    if Hides.RECORDS in declared.hides:
         limited = replace(limited, sees=caller.may_use)
-    if isinstance(limited, Listing):
+    if Hides.CURSORS in declared.hides:
         return await visible_page(read, limited, reading)
     answered = await read(limited, reading)
     return replace(answered, value=shown(caller, query, answered.value))
 
 
-async def _check_query(replica: Replica, caller: Caller, query: Query[Any]) -> None:
-    if isinstance(query, _COUNTING):
-        caller.check_queue(query.filter.queue)
-    elif isinstance(query, queries.ListDead | queries.GetQueue):
-        caller.check_queue(query.queue)
-    elif isinstance(query, queries.Timeline):
-        await check_task(replica, caller, query.task_id)
-    elif isinstance(query, queries.ListTasks):
-        if query.filter.queue is not None:
-            caller.check_queue(query.filter.queue)
-    elif not isinstance(query, (*_UNLIMITED, *_LISTS)) and type(query) not in _SEES:
-        caller.check_all_queues()
-
-
 def shown(caller: Caller, query: Query[A], found: A) -> A | None:
     """The answer to *query*, or None if it is a single record that the caller may not see."""
-    sees = _SEES.get(type(query))
-    return found if sees is None or found is None or sees(caller, found) else None
+    is_record = found is not None and Hides.ANSWER in QUERIES[type(query)].hides
+    return None if is_record and not _sees(caller, found) else found
 
 
-def _sees_worker(caller: Caller, worker: queries.WorkerView) -> bool:
-    return all(map(caller.may_use, worker.queues))
-
-
-def _sees_queue_of(
-    caller: Caller, record: queries.TaskView | queries.OperationView | schedule_queries.ScheduleView
-) -> bool:
-    return record.queue is not None and caller.may_use(record.queue)
-
-
-# For each query of a single record, whether the caller may see that record.
-_SEES: Mapping[type[Query[Any]], Callable[[Caller, Any], bool]] = {
-    queries.GetTask: _sees_queue_of,
-    queries.GetWorker: _sees_worker,
-    queries.GetOperation: _sees_queue_of,
-    schedule_queries.GetSchedule: _sees_queue_of,
-}
+def _sees(caller: Caller, record: Any) -> bool:
+    """Whether the token is valid for all queues of a record. A `queue` of None means all."""
+    queues = record.queues if hasattr(record, "queues") else (record.queue,)
+    return all(queue is not None and caller.may_use(queue) for queue in queues)

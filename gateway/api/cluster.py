@@ -11,7 +11,7 @@ import re
 
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import field_types, queries, requests, serializers, timestamps
 from quorate.gateway.schema.fields import Field, Shape
@@ -129,7 +129,7 @@ async def continue_without(call: Call) -> Reply:
 async def health(call: Call) -> Reply:
     """`GET /health`: a summary for people and simple clients; 503 without a quorum."""
     status = call.service.replica.status()
-    counts = (await call.service.read(Count(), STALE)).value
+    counts = (await call.service.read(GetCounts(), STALE)).value
     page = {
         "status": "healthy" if status.has_quorum else "unhealthy",
         "gateway": status.node_id,

@@ -18,8 +18,8 @@ from aiohttp import web
 
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
+from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event, Position
-from quorate.cluster.state_machine.queries import Span
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.resources.task_options import check_name
@@ -279,7 +279,7 @@ async def _opened(service: Service, after: Place | From) -> Watch:
         Problem: 410 if these events are no longer kept, or the position is from another cluster.
     """
     if isinstance(after, Place) and not after.is_of(service.mark):
-        span = (await service.read(Span(), STALE)).value
+        span = (await service.read(GetEventSpan(), STALE)).value
         raise _gone("the position belongs to another cluster", span.oldest, service.mark)
     try:
         return service.replica.watch(after.position if isinstance(after, Place) else after)

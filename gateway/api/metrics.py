@@ -23,11 +23,12 @@ from prometheus_client.registry import Collector
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replication.status import ClusterStatus, Role, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView, ListLimits
-from quorate.cluster.state_machine.queries import Count, ListDurations, ListQueues, QueueView
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, DurationsRow, Plain
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.schedules.queries import CountSchedules, ScheduleCounts
+from quorate.cluster.state_machine.scheduling.queries import ListQueues, QueueView
+from quorate.cluster.state_machine.tasks.queries import GetCounts, ListDurations
 from quorate.gateway.access.permits import check_all_queues
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import STALE
@@ -167,7 +168,7 @@ async def _state_metrics(service: Service) -> list[Metric]:
     counters are lower than before the restart. Prometheus would treat that as a counter reset, and
     count the replayed tasks a second time.
     """
-    counts = (await service.read(Count(), STALE)).value
+    counts = (await service.read(GetCounts(), STALE)).value
     queues = (await service.read(ListQueues(limit=QUEUES_MAX), STALE)).value.queues
     limits = (await service.read(ListLimits(limit=LIMITS_MAX), STALE)).value.limits
     schedules = (await service.read(CountSchedules(), STALE)).value

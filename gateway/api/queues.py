@@ -13,15 +13,12 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import GetOperation, GetQueue, GetTask, QueueView
-from quorate.cluster.state_machine.queue_commands import (
-    PauseChanged,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    Started,
-)
+from quorate.cluster.state_machine.operations.commands import PurgeQueue, Started
+from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.scheduling.commands import PauseChanged, PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scheduling.queries import GetQueue, QueueView
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import RemoveDead
 from quorate.gateway.api import tasks
 from quorate.gateway.api.tasks import page
 from quorate.gateway.resources.task_options import check_name

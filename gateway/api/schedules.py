@@ -8,8 +8,8 @@ from typing import TypeVar, cast
 
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
-from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
 from quorate.cluster.state_machine.schedules.commands import (
+    SCHEDULES_FROM,
     DeleteSchedule,
     PauseSchedule,
     PutSchedule,

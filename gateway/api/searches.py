@@ -13,15 +13,9 @@ from typing import TypeVar
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.operations.bulk_operations import FILTERS_FROM
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import (
-    FAILURE_STEP_MS,
-    CountTasks,
-    FailureGroup,
-    ListTasks,
-    Query,
-    TaskPage,
-)
-from quorate.cluster.state_machine.searches import joined
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.searches.failures import FAILURE_STEP_MS, FailureGroup, joined
+from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks, TaskPage
 from quorate.gateway.api.queues import started
 from quorate.gateway.api.tasks import page
 from quorate.gateway.schema import queries, serializers, task_filters, timestamps

@@ -7,7 +7,7 @@ remembers for a while how long a majority took to store it.
 from __future__ import annotations
 
 from quorate.cluster.errors import EntriesGone
-from quorate.cluster.state_machine.queries import Timeline
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE
@@ -20,7 +20,7 @@ async def get_path(call: Call) -> Reply:
     """`GET /tasks/{id}/path`: which node received the submission, and which leader logged it."""
     queries.nothing(call.query)
     task_id = call.path_id("task_unknown")
-    timeline = (await call.service.read(Timeline(task_id), STALE)).value
+    timeline = (await call.service.read(GetTimeline(task_id), STALE)).value
     if timeline is None:
         raise Problem("task_unknown", f"there is no task {task_id}")
     submission = timeline.entries[0]

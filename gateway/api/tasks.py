@@ -15,27 +15,20 @@ from multidict import CIMultiDict
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.results import Answered, Committed, Consistency
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Command, Refusal, Refused
+from quorate.cluster.state_machine.event_queries import GetEventSpan
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage, TaskView
+from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,
-    Command,
-    Refusal,
-    Refused,
     Retry,
     Submit,
     Submitted,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import (
-    DeadPage,
-    GetTask,
-    Query,
-    Span,
-    TaskPage,
-    TaskView,
-    Timeline,
-)
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources import submissions
 from quorate.gateway.resources.task_options import rules_needed
@@ -68,7 +61,7 @@ async def page(
     if limit <= LIMIT_SMALL:
         return await _page(service, ask, limit, reading)
     # Wait until this node's state is fresh enough before taking the lock.
-    readable = await service.read(Span(), reading)
+    readable = await service.read(GetEventSpan(), reading)
     async with service.large_pages:
         return await _page(service, ask, limit, Reading(Consistency.STALE, readable.index))
 
@@ -100,7 +93,7 @@ async def list_events(call: Call) -> Reply:
     """`GET /tasks/{id}/events`: a task's events, oldest first."""
     reading = queries.reading(call.query)
     task_id = call.path_id("task_unknown")
-    answered = await call.service.read(Timeline(task_id), reading)
+    answered = await call.service.read(GetTimeline(task_id), reading)
     headers = read_headers(answered, reading)
     if answered.value is None:
         raise Problem("task_unknown", f"there is no task {task_id}", headers=headers)

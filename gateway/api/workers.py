@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import CompleteBatch, Drain, Leave
-from quorate.cluster.state_machine.queries import GetWorker
+from quorate.cluster.state_machine.scheduling.commands import Drain, Leave
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.tasks.commands import CompleteBatch
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.permits import is_for_all_queues
 from quorate.gateway.access.scopes import unknown_worker

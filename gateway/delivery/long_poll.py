@@ -32,9 +32,10 @@ from weakref import WeakValueDictionary
 from quorate.cluster.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
-from quorate.cluster.state_machine.commands import Heartbeat, Offer, Release
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.gateway.schema.outcomes import accepted, after_step

@@ -13,9 +13,9 @@ from contextlib import asynccontextmanager
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import SetTypeOptions
 from quorate.cluster.state_machine.model import WorkerStatus
-from quorate.cluster.state_machine.queries import GetWorker
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.gateway.schema.outcomes import after_step
 

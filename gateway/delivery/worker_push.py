@@ -25,13 +25,11 @@ from typing import TypeVar
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Consistency
-from quorate.cluster.state_machine.commands import Command, Heartbeat, Offer, Refusal, Refused
+from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.queries import (
-    GetWorker,
-    WorkerLeases,
-)
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.notifier import Watching

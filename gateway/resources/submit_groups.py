@@ -10,8 +10,9 @@ import logging
 from collections.abc import Sequence
 
 from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.commands import Refusal, Refused, SubmitEach, SubmittedTask
+from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
 from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles

@@ -9,14 +9,10 @@ from typing import Any, NamedTuple
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.flow_control.queries import ListLimits
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import (
-    ListDead,
-    ListFailures,
-    ListQueues,
-    ListTasks,
-    ListWorkers,
-)
 from quorate.cluster.state_machine.schedules.queries import ListSchedules
+from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers
+from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
 from quorate.gateway.schema import field_types, task_filters
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.fields import Field, Members, Shape

@@ -4,20 +4,13 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypeVar
 
-from quorate.cluster.state_machine.commands import (
-    Complete,
-    Fail,
-    Heartbeat,
-    Register,
-    Release,
-    Report,
-    SetTypeOptions,
-)
-from quorate.cluster.state_machine.queue_commands import RetryDead
+from quorate.cluster.state_machine.operations.commands import RetryDead
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.workers import (
     BLOCKED_SLOTS_FROM,
     CODE_VERSIONS_FROM,
 )
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_RETRIED_FROM
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM

@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.queries import QueueView, TaskView
+from quorate.cluster.state_machine.scheduling.queries import QueueView
+from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.wire.encoding import pack
 
 # The maximum size of a response before encoding. Once encoded, such a response still fits into the

@@ -8,8 +8,11 @@ from typing import NamedTuple
 
 from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
-from quorate.cluster.state_machine.schedules.changes import SCHEDULES_FROM
-from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
+from quorate.cluster.state_machine.schedules.commands import (
+    SCHEDULES_FROM,
+    PutSchedule,
+    RunSchedule,
+)
 from quorate.cluster.state_machine.schedules.queries import ScheduleView
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes

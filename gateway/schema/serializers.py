@@ -13,15 +13,12 @@ from quorate.cluster.replication.log_reader import EntryView
 from quorate.cluster.replication.status import ClusterStatus, MemberStatus, Usage
 from quorate.cluster.state_machine.flow_control.queries import LimitView
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.queries import (
-    FailureGroup,
-    OperationView,
-    QueueView,
-    TaskTimeline,
-    TaskView,
-    WorkerView,
-)
+from quorate.cluster.state_machine.operations.queries import OperationView
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
+from quorate.cluster.state_machine.scheduling.queries import QueueView, WorkerView
+from quorate.cluster.state_machine.searches.failures import FailureGroup
+from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.cluster.state_machine.tasks.queries import TaskTimeline
 from quorate.gateway.resources import task_options
 from quorate.gateway.schema import positions, timestamps, trace_context
 from quorate.gateway.schema.field_types import number

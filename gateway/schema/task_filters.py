@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.gateway.resources.task_options import OPTIONS, check_name, check_tenant, check_type

@@ -18,7 +18,7 @@ from quorate.cluster.histogram import Distribution
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import ListQueues
+from quorate.cluster.state_machine.scheduling.queries import ListQueues
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE

@@ -15,8 +15,10 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.upgrade import FIRST_VERSION
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
-from quorate.cluster.state_machine.machine import SIGNED_FROM
-from quorate.cluster.state_machine.queries import Query, Span
+from quorate.cluster.state_machine.event_queries import GetEventSpan
+from quorate.cluster.state_machine.general_commands import SIGNED_FROM
+from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.queries import Query
 from quorate.gateway.access import scopes
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.gate import Gate
@@ -147,7 +149,7 @@ class Service:
         if self.rules >= needed:
             return
         # Catch up first, because this node may not have applied the upgrade yet.
-        await self.read(Span(), FRESH)
+        await self.read(GetEventSpan(), FRESH)
         until = self.now() + NEW_CLUSTER_SECONDS
         while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
             await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
@@ -163,7 +165,7 @@ class Service:
         """
         while (caller := renewed_caller()) is not None and caller.is_limited:
             if scopes.needs_fresh_state(command):
-                await self._answer(Span(), FRESH)
+                await self._answer(GetEventSpan(), FRESH)
             allowed = await scopes.allowed(self.replica, caller, command)
             if renewed_caller() == caller:  # The token may change while the check waits.
                 return allowed
@@ -173,10 +175,13 @@ class Service:
         """Commit *command* and return its reply. A refusal raises a Problem instead.
 
         Raises:
-            Problem: the state machine refused the command, or the caller's token does not allow it.
-                For a refusal, the problem has the refusal's code.
+            Problem: the state machine refused the command, the cluster's version does not have it
+                yet, or the caller's token does not allow it. A refusal keeps its code.
             QuorateError: as `Replica.propose`.
         """
+        since = COMMANDS[type(command)].since
+        if since > self.rules:
+            await self.check_rules(since, command.op)
         caller = renewed_caller()
         if caller is not None and caller.is_limited:
             command = await self.allowed(command)

@@ -18,7 +18,7 @@ from quorate.cluster.snapshots.file import contents, frames
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import Backup, read_backup
 from quorate.cluster.snapshots.restore import restore as write_data
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.client.client import Client
 from quorate.gateway.schema.timestamps import written
 from quorate.node.commands.calls import number_of_tasks, with_client
@@ -123,6 +123,6 @@ def _name(file: Path | BinaryIO) -> str:
 
 def _summary(content: Backup) -> str:
     machine = content.machine
-    tasks = sum(count for _, count in machine.answer(Count()).by_status)
+    tasks = sum(count for _, count in machine.answer(GetCounts()).by_status)
     made = written(machine.wall_time_ms + machine.calendar_offset_ms)
     return f"{number_of_tasks(tasks)}, last changed {made}"

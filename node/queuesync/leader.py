@@ -15,15 +15,11 @@ from collections.abc import Callable
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import Fail, Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
-from quorate.cluster.state_machine.queries import (
-    GetTask,
-    GetWorker,
-    ListWorkers,
-    TaskView,
-    WorkerLeases,
-)
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.gateway.wire.ids import new_id
 

@@ -12,10 +12,11 @@ from collections.abc import Callable
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import Complete, Refusal, Refused, Submit
+from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.queries import GetTask, TaskView
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address

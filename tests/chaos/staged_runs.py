@@ -15,26 +15,26 @@ from typing import Any
 from quorate.chaos.checkers.evidence import Entry, Evidence, Fault, Sight
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
-    Cancel,
-    Command,
-    Complete,
-    Fail,
     Heartbeat,
     Leave,
     Offer,
-    RaiseVersion,
-    Refused,
     Register,
+)
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    Fail,
     Release,
     Retry,
     Submit,
 )
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
-from quorate.cluster.state_machine.queries import GetTask
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 NODES = ("node1", "node2", "node3")

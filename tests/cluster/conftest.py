@@ -16,9 +16,9 @@ from quorate.cluster.host import Host, RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import Role
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.commands import Submit
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.ports import next_port
 
 T = TypeVar("T")
@@ -107,7 +107,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Callable[..., Awaitable[Clust
         for node_id in cluster.addresses if start is None else start:
             await cluster.start(node_id)
         if start is None:
-            await next(iter(cluster.replicas.values())).read(Count())
+            await next(iter(cluster.replicas.values())).read(GetCounts())
         return cluster
 
     yield make

@@ -12,10 +12,10 @@ import pytest
 from quorate.cluster.errors import ChangeRefused
 from quorate.cluster.host import RealHost
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 
 PATIENCE_SECONDS = 20.0

@@ -5,36 +5,16 @@ import pytest
 
 from quorate.cluster import codec
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
-from quorate.cluster.replication.entry_descriptions import describe
-from quorate.cluster.state_machine import commands, queue_commands
+from quorate.cluster.replication.log_reader import describe
 from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
-    Command,
-    Complete,
-    CompleteBatch,
-    Drain,
-    Fail,
-    Heartbeat,
-    Leave,
     NoteChange,
-    Offer,
     RaiseVersion,
-    Register,
-    Release,
-    Report,
-    Resume,
-    Retry,
     SetCalendar,
-    SetTypeOptions,
     Signed,
-    Submit,
-    SubmitEach,
-    Suspend,
     Tick,
 )
-from quorate.cluster.state_machine.flow_control import commands as flow_commands
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -48,19 +28,10 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import GetTask
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    RetryDead,
-)
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.schedules import commands as schedule_commands
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
     PauseSchedule,
@@ -71,6 +42,33 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
 )
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Leave,
+    Offer,
+    PauseQueue,
+    Register,
+    ResumeNode,
+    ResumeQueue,
+    SetTypeOptions,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    RemoveDead,
+    Report,
+    Retry,
+    SetKeyRetention,
+    Submit,
+    SubmitEach,
+)
 
 KIND = Kind(
     "resize",
@@ -104,8 +102,8 @@ NIGHTLY = Definition(
 
 # The bytes of every command. Logs contain these bytes, so every later version must read them.
 WRITTEN = {
-    Suspend("n1"): "9214a26e31",
-    Resume("n1"): "9215a26e31",
+    SuspendNode("n1"): "9214a26e31",
+    ResumeNode("n1"): "9215a26e31",
     RaiseVersion(2): "921602",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"
@@ -180,7 +178,7 @@ WRITTEN = {
     SubmitEach(()): "922690",
     Submit((), ("a*",)): "93019091a2612a",
     SubmitEach((), ("a*",)): "93269091a2612a",
-    commands.SetKeyRetention(1_000): "9227cd03e8",
+    SetKeyRetention(1_000): "9227cd03e8",
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",
     Fail("a", 1, "broken", started=False): "9707a16101a662726f6b656ec3a764656661756c74c2",
     Fail("a", 1, "broken", exception=b"e"): "9807a16101a662726f6b656ec3a764656661756c74c3c40165",
@@ -193,12 +191,7 @@ def entry_of(*each, groups=None):
 
 
 def test_every_command_has_its_bytes():
-    modules = (commands, queue_commands, schedule_commands, flow_commands)
-    members = [member for module in modules for member in vars(module).values()]
-    declared = {each for each in members if isinstance(each, type)}
-    written = {type(command) for command in WRITTEN}
-
-    assert written == {each for each in declared if issubclass(each, Command)} - {Command}
+    assert {type(command) for command in WRITTEN} == set(COMMANDS)
 
 
 @pytest.mark.parametrize("command", WRITTEN, ids=lambda command: command.op)

@@ -11,9 +11,9 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication import log_reader
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.commands import Submit
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import MakeCluster, a_task
 
 
@@ -165,7 +165,7 @@ async def test_a_log_that_was_begun_anew_by_a_snapshot_shows_what_came_after_it(
         await asyncio.shield(replica._snapshots.take())
     back = await nodes.start(away)
     installed = leader.status().applied_index
-    await back.read(Count(), consistency=Consistency.STALE, min_index=installed)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=installed)
     (index,) = await submit(back, 1)
 
     page = back.entries()
@@ -214,7 +214,7 @@ async def test_after_a_restart_the_newest_events_come_from_the_state(
     await asyncio.shield(node._snapshots.take())
     await nodes.stop(node.node_id)
     back = await nodes.start(node.node_id)
-    await back.read(Count(), consistency=Consistency.STALE, min_index=indexes[-1])
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=indexes[-1])
 
     events = {view.index: view.events for view in back.entries(has_events=True).views()}
 

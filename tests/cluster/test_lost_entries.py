@@ -9,7 +9,8 @@ from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import a_task
 
@@ -50,14 +51,14 @@ async def lose_tasks(cluster, *, before_stopping=None, **options):
     shutil.rmtree(nodes.data / "node2")
     (nodes.data / "copy").rename(nodes.data / "node2")
     await nodes.start("node2")
-    await (await nodes.start("node3")).read(Count(), timeout_seconds=30)
+    await (await nodes.start("node3")).read(GetCounts(), timeout_seconds=30)
     return nodes, lost
 
 
 async def rejoin(nodes):
     index = (await nodes.replicas["node3"].propose(a_task())).index
     node = await nodes.start("node1")
-    await node.read(Count(), consistency=Consistency.STALE, min_index=index, timeout_seconds=30)
+    await node.read(GetCounts(), consistency=Consistency.STALE, min_index=index, timeout_seconds=30)
     return node
 
 

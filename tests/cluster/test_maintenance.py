@@ -12,9 +12,9 @@ import pytest
 from quorate.cluster.errors import UnsupportedVersion
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.file import index_of
-from quorate.cluster.state_machine.commands import Offer, Register
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
+from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 
 PATIENCE_SECONDS = 20.0

@@ -10,7 +10,7 @@ import pytest
 from quorate.cluster.errors import ChangeRefused, MemberUnknown, NoQuorum, OutcomeUnknown
 from quorate.cluster.replication.status import MemberStatus, Role
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.cluster.test_overload import SlowDisk
@@ -54,7 +54,7 @@ async def test_a_new_member_catches_up_and_counts(cluster: MakeCluster) -> None:
     await nodes.follower().add_member("node4", nodes.addresses["node4"])
     index = (await nodes.leader().propose(a_task())).index
 
-    answered = await joined.read(Count(), consistency=Consistency.STALE, min_index=index)
+    answered = await joined.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert sum(count for _, count in answered.value.by_status) == 31
     assert len(joined.status().members) == 4
 
@@ -130,7 +130,7 @@ async def test_a_removal_is_not_told_before_it_is_durable(cluster: MakeCluster) 
     host = SlowDisk()
     left = await nodes.start("node1", host=host)
     await nodes.start("node2")
-    await left.read(Count())
+    await left.read(GetCounts())
     await left.change_leader("node1")
     await left.propose(a_task())
     before = left._driver.engine.commit_index
@@ -216,7 +216,7 @@ async def test_a_wiped_member_does_not_count_until_it_has_caught_up(cluster: Mak
         await nodes.replicas[behind].propose(a_task(), timeout_seconds=2)
     await nodes.start(leader.node_id)
 
-    answered = await nodes.replicas[wiped].read(Count())
+    answered = await nodes.replicas[wiped].read(GetCounts())
     assert sum(count for _, count in answered.value.by_status) == 20
 
 
@@ -227,7 +227,7 @@ async def test_a_wiped_member_counts_again_once_it_is_readmitted(cluster: MakeCl
     await nodes.stop(wiped)
     shutil.rmtree(nodes.data / wiped)
     await nodes.start(wiped)
-    await nodes.replicas[wiped].read(Count())
+    await nodes.replicas[wiped].read(GetCounts())
     while not nodes.replicas[wiped]._engine.is_member:
         await nodes.replicas[wiped].propose(a_task())
 

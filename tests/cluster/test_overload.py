@@ -11,9 +11,11 @@ import pytest
 
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.admission import Backlog, Traffic
-from quorate.cluster.state_machine.commands import Complete, Heartbeat, Offer, Register
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.replication.admission import Backlog
+from quorate.cluster.state_machine.registry import Traffic
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
+from quorate.cluster.state_machine.tasks.commands import Complete
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import MakeCluster, SlowDisk, a_task
 
 # The node refuses submissions at a backlog of 20 commands, and reads at a backlog of 30.
@@ -45,7 +47,7 @@ async def test_without_a_leader_submissions_are_refused_first_then_reads_then_th
     alone = nodes.replicas["node1"]
 
     submitted = await fill(lambda: alone.propose(a_task(), timeout_seconds=1.0))
-    read = await fill(lambda: alone.read(Count(), timeout_seconds=1.0))
+    read = await fill(lambda: alone.read(GetCounts(), timeout_seconds=1.0))
     beats = await fill(lambda: alone.propose(Heartbeat("w", (), "node1"), timeout_seconds=1.0))
 
     assert (len(submitted), len(read), len(beats)) == (20, 10, 10)
@@ -69,7 +71,7 @@ async def test_a_leader_that_lost_its_majority_makes_room_as_what_it_took_expire
     assert {type(end) for end in ends} <= {NoQuorum, OutcomeUnknown}
     while leader.status().leader is not None:
         with pytest.raises(NoQuorum):
-            await leader.read(Count(), timeout_seconds=0.1)
+            await leader.read(GetCounts(), timeout_seconds=0.1)
     with pytest.raises(NoQuorum):  # The error must not be `Overloaded`.
         await leader.propose(a_task(), timeout_seconds=0.1)
 
@@ -94,7 +96,7 @@ async def test_completions_go_through_a_slow_leader_that_refuses_submissions(
     assert (await completion).reply.is_duplicate is False
     committed = await asyncio.gather(*submitted)
     assert len(committed) == 20
-    counts = dict((await leader.read(Count())).value.by_status)
+    counts = dict((await leader.read(GetCounts())).value.by_status)
     assert sum(counts.values()) == 21, "what was refused certainly did not happen"
 
 
@@ -105,7 +107,7 @@ async def test_a_slow_leader_refuses_what_others_hand_it_and_takes_their_complet
     disks = {node_id: SlowDisk() for node_id in nodes.addresses}
     for node_id, disk in disks.items():
         await nodes.start(node_id, host=disk)
-    await nodes.replicas["node1"].read(Count())
+    await nodes.replicas["node1"].read(GetCounts())
     leader = nodes.leader()
     follower, other = (each for each in nodes.replicas.values() if each is not leader)
     await a_worker(follower)
@@ -120,7 +122,7 @@ async def test_a_slow_leader_refuses_what_others_hand_it_and_takes_their_complet
 
     assert (await completion).reply.is_duplicate is False
     await asyncio.gather(*taken)
-    counts = dict((await other.read(Count())).value.by_status)
+    counts = dict((await other.read(GetCounts())).value.by_status)
     assert sum(counts.values()) == 1 + len(taken), "what was refused certainly did not happen"
 
 
@@ -128,7 +130,7 @@ async def test_a_caller_who_gave_up_leaves_no_room_taken(cluster: MakeCluster) -
     nodes = await cluster(1, start=(), **BOUND)
     disk = SlowDisk()
     leader = await nodes.start("node1", host=disk)
-    await leader.read(Count())
+    await leader.read(GetCounts())
 
     with disk.stalled():
         for each in await fill(lambda: leader.propose(a_task())):

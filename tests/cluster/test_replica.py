@@ -25,9 +25,11 @@ from quorate.cluster.replication.event_stream import From
 from quorate.cluster.replication.status import Role
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.commands import Cancel, Refused, Submitted
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.events import Position
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submitted
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import MakeCluster, a_task
 
@@ -96,7 +98,7 @@ async def test_a_read_does_not_wait_for_the_disk_of_a_leader(cluster: MakeCluste
     writing = asyncio.create_task(leader.propose(a_task()))
     await wait_until(is_ahead, what="the others to hold it", timeout_seconds=10)
 
-    answered = await leader.read(Count(), timeout_seconds=2)
+    answered = await leader.read(GetCounts(), timeout_seconds=2)
 
     assert answered.index < engine.commit_index
     synced.set()
@@ -117,7 +119,7 @@ async def test_many_proposals_at_once_are_each_answered_with_their_own_reply(
     for command, outcome in zip(commands, committed, strict=True):
         assert isinstance(outcome.reply, Submitted)
         assert outcome.reply.tasks[0].task_id == command.tasks[0].id
-    counts = (await replicas[0].read(Count())).value
+    counts = (await replicas[0].read(GetCounts())).value
     assert sum(count for _, count in counts.by_status) == 600
 
 
@@ -146,7 +148,7 @@ async def test_all_nodes_have_the_same_state_hash_at_the_same_index(cluster: Mak
     index = max(replica.status().applied_index for replica in replicas)
 
     for replica in replicas:
-        await replica.read(Count(), consistency=Consistency.STALE, min_index=index)
+        await replica.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
 
     statuses = [replica.status() for replica in replicas]
     assert len({status.applied_index for status in statuses}) == 1
@@ -166,7 +168,7 @@ async def test_the_leaders_memory_bound_is_every_nodes(cluster: MakeCluster) -> 
     index = (await nodes.leader().propose(a_task())).index
 
     for replica in nodes.replicas.values():
-        await replica.read(Count(), min_index=index)
+        await replica.read(GetCounts(), min_index=index)
         assert replica.machine.state.memory_bytes_max == 5_000_000
 
 
@@ -192,8 +194,8 @@ async def test_without_a_majority_nothing_handed_over_is_called_certain(
     with pytest.raises((OutcomeUnknown, NoQuorum)):
         await leader.propose(a_task(), timeout_seconds=0.3)
     with pytest.raises(NoQuorum):
-        await leader.read(Count(), timeout_seconds=0.3)
-    assert (await leader.read(Count(), consistency=Consistency.STALE)).value is not None
+        await leader.read(GetCounts(), timeout_seconds=0.3)
+    assert (await leader.read(GetCounts(), consistency=Consistency.STALE)).value is not None
 
 
 async def test_a_reader_that_gave_up_leaves_nothing_behind(cluster: MakeCluster) -> None:
@@ -202,7 +204,7 @@ async def test_a_reader_that_gave_up_leaves_nothing_behind(cluster: MakeCluster)
 
     for _ in range(3):
         with pytest.raises(NoQuorum):
-            await alone.read(Count(), timeout_seconds=0.01)
+            await alone.read(GetCounts(), timeout_seconds=0.01)
 
     assert not alone._read_index._waiting
 
@@ -290,7 +292,7 @@ async def test_a_read_that_asks_for_an_index_ahead_is_told_when_it_does_not_come
 
     with pytest.raises(NotCaughtUp, match="not up to 1000000"):
         await nodes.leader().read(
-            Count(), consistency=Consistency.STALE, min_index=1_000_000, timeout_seconds=0.1
+            GetCounts(), consistency=Consistency.STALE, min_index=1_000_000, timeout_seconds=0.1
         )
 
 

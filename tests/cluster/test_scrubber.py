@@ -7,7 +7,8 @@ import pytest
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots.offline import read_directory
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import a_task
 
@@ -64,7 +65,7 @@ async def test_a_leader_with_a_damaged_file_fills_a_new_disk_from_its_memory(clu
     new = await replace_the_disk(nodes, nodes.follower().node_id)
 
     index = leader.status().applied_index
-    counts = await new.read(Count(), consistency=Consistency.STALE, min_index=index)
+    counts = await new.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert counts.value.submitted_ever == 60
     assert not leader._failed.done()
     await until(lambda: leader.usage().damaged_files == 1)

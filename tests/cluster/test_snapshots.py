@@ -19,7 +19,8 @@ from quorate.cluster.replication.event_stream import From
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import receiver
 from quorate.cluster.snapshots.file import MAGIC
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 
@@ -132,9 +133,9 @@ async def test_a_follower_that_is_too_far_behind_is_sent_a_snapshot(cluster: Mak
         answered = await back.read(GetTask(task_id), consistency=Consistency.STALE, min_index=index)
         assert answered.value is not None
 
-    await leader.read(Count())
+    await leader.read(GetCounts())
     index = (await leader.propose(a_task())).index
-    await back.read(Count(), consistency=Consistency.STALE, min_index=index)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert snapshot_files(nodes, away)
     assert back.machine.state_hash == leader.machine.state_hash
 
@@ -148,12 +149,12 @@ async def test_a_node_that_was_sent_a_snapshot_restarts_with_it(cluster: MakeClu
     await take_everywhere(nodes)
     index = leader.status().applied_index
     back = await nodes.start(away)
-    await back.read(Count(), consistency=Consistency.STALE, min_index=index)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
 
     await nodes.stop(away)
     again = await nodes.start(away)
 
-    answered = await again.read(Count(), min_index=index)
+    answered = await again.read(GetCounts(), min_index=index)
     assert sum(count for _, count in answered.value.by_status) == 100
 
 
@@ -244,7 +245,7 @@ async def test_a_transfer_given_up_amid_a_write_closes_its_file_behind_that_writ
     host.directory.may_end.set()
 
     index = (await leader.propose(a_task())).index
-    await back.read(Count(), consistency=Consistency.STALE, min_index=index)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert not was_closed
 
 
@@ -272,7 +273,7 @@ async def test_half_a_snapshot_goes_with_the_term_of_its_leader(cluster: MakeClu
         host.directory.may_end.set()
 
     index = (await other.propose(a_task())).index
-    await back.read(Count(), consistency=Consistency.STALE, min_index=index)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
     assert was_over
 
 
@@ -291,7 +292,7 @@ async def test_after_a_snapshot_that_found_no_room_there_is_a_pause(
     back = await nodes.start(away, host=host)
 
     index = leader.status().applied_index
-    await back.read(Count(), consistency=Consistency.STALE, min_index=index, timeout_seconds=20)
+    await back.read(GetCounts(), consistency=Consistency.STALE, min_index=index, timeout_seconds=20)
 
     first, second, third = host.directory.opened_at
     assert second - first >= 1.0

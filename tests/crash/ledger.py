@@ -14,8 +14,9 @@ import uuid
 from collections import Counter
 from collections.abc import AsyncIterator
 
-from quorate.cluster.state_machine.commands import Complete, Offer, Register, Submit
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
+from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.crash.nodes import Gone, Nodes, Object
 
 CLIENTS = 8

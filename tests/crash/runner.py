@@ -23,7 +23,8 @@ from quorate.cluster.errors import ChangeRefused, NotCommitted, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import run
@@ -93,7 +94,7 @@ async def propose(replica: Replica, *, command: str, timeout_seconds: float = 2.
 
 async def tasks(replica: Replica, *, ids: list[str], timeout_seconds: float = 2.0) -> Object:
     """The status and result of each task (None if unknown), all read at the same log index."""
-    counted = await replica.read(Count(), timeout_seconds=timeout_seconds)
+    counted = await replica.read(GetCounts(), timeout_seconds=timeout_seconds)
     views = []
     for task_id in ids:
         # A stale read directly after the linearizable one: no entry is applied in between.

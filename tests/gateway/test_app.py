@@ -12,7 +12,7 @@ import pytest
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
@@ -120,7 +120,7 @@ async def test_stopping_lets_long_waits_answer(replica: Replica, queue: str) -> 
             path = f"/workers/{(await answer.json())['worker_id']}/lease"
         index = replica.status().applied_index
         polling = asyncio.create_task(http.post(path, json={"wait": 60}))
-        await replica.read(Count(), consistency=Consistency.STALE, min_index=index + 1)
+        await replica.read(GetCounts(), consistency=Consistency.STALE, min_index=index + 1)
 
         await runner.cleanup()
         async with await polling as answer:

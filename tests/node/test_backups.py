@@ -12,7 +12,7 @@ import pytest
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.restore import read_backup
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.local.cluster import wait_until
 from tests.conftest import CommandLine
@@ -25,7 +25,7 @@ async def replica(tmp_path: Path, free_port: int) -> AsyncIterator[Replica]:
         node_id="node1", members={"node1": raft}, data=tmp_path / "data", http="127.0.0.1:5000"
     )
     replica = await Replica.start(settings)
-    await replica.read(Count())
+    await replica.read(GetCounts())
     yield replica
     await replica.stop()
 

@@ -15,51 +15,44 @@ from typing import Any
 import pytest
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
-    Command,
-    Complete,
-    Drain,
-    Fail,
-    Heartbeat,
-    Leave,
-    Offer,
-    Refused,
-    Register,
-    Release,
-    Report,
-    Resume,
-    Retry,
-    Submit,
-    SubmittedTask,
-    Suspend,
-    Tick,
-)
+from quorate.cluster.state_machine.commands import Command, Refused, Tick
 from quorate.cluster.state_machine.event_history import Entry
+from quorate.cluster.state_machine.event_queries import EventsAfter, EventsGone
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
-from quorate.cluster.state_machine.queries import (
-    EventsAfter,
-    EventsGone,
-    GetOperation,
-    GetQueue,
-    GetTask,
-    ListDead,
-    Timeline,
-)
-from quorate.cluster.state_machine.queue_commands import (
+from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
+from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Leave,
+    Offer,
     PauseQueue,
-    PurgeQueue,
-    RemoveDead,
+    Register,
+    ResumeNode,
     ResumeQueue,
-    RetryDead,
+    SuspendNode,
 )
+from quorate.cluster.state_machine.scheduling.queries import GetQueue
+from quorate.cluster.state_machine.searches.queries import GetTask, ListDead
 from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    Fail,
+    Release,
+    RemoveDead,
+    Report,
+    Retry,
+    Submit,
+    SubmittedTask,
+)
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
 
 HERE = Path(__file__).parent
 # The limit is so low that a scenario can show what happens when old events are deleted.
@@ -150,8 +143,8 @@ VERBS: dict[str, Callable[[list[str], dict[str, str]], Command[Any]]] = {
     "lead": lambda names, to: BeginTerm(
         names[0], memory_bytes_max=int(to.get("memory", 0)) or None
     ),
-    "suspend-node": lambda names, _: Suspend(names[0]),
-    "resume-node": lambda names, _: Resume(names[0]),
+    "suspend-node": lambda names, _: SuspendNode(names[0]),
+    "resume-node": lambda names, _: ResumeNode(names[0]),
     "after": lambda _, __: Tick(),
 }
 
@@ -263,7 +256,7 @@ def told_answer(machine: StateMachine, name: str, of: str = "task") -> str:
 
 
 def told_timeline(machine: StateMachine, task_id: str) -> str:
-    timeline = machine.answer(Timeline(task_id))
+    timeline = machine.answer(GetTimeline(task_id))
     if timeline is None:
         return f"{task_id} is not there"
     lines = [told_entry(entry) for entry in timeline.entries]

@@ -11,8 +11,8 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from quorate.cluster.compiled import INTERPRETED, is_compiled
-from quorate.cluster.state_machine import machine
 from quorate.cluster.state_machine.all_parts import PARTS
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.snapshot.reader import Loader
 
 Patch = Callable[[ExitStack], None]
@@ -43,8 +43,7 @@ def planted(name: str, removes: str, *, profile: str | None = None) -> Callable[
 
 def replace(stack: ExitStack, owner: Any, name: str, make: Callable[[Any], Any]) -> None:
     """Replace an attribute of *owner* with `make(original)`. The attribute may be inherited."""
-    if is_compiled():
-        raise RuntimeError(f"bugs cannot be planted in compiled modules: set {INTERPRETED}=1")
+    _check_interpreted()
     homes = [home for home in getattr(owner, "__mro__", (owner,)) if name in vars(home)]
     assert homes, f"{owner} has no {name} any more: update the bug that replaces it"
     home = homes[0]
@@ -64,9 +63,8 @@ def replace_entry(
 
 def replace_command(stack: ExitStack, kind: type[Any], make: Callable[[Any], Any]) -> None:
     """Replace the state machine's handler for commands of *kind* by `make(original)`."""
-    table = dict(machine._COMMANDS)
-    table[kind] = make(table[kind])
-    replace(stack, machine, "_COMMANDS", lambda _original: table)
+    _check_interpreted()
+    replace_entry(stack, COMMANDS, kind, lambda old: old._replace(handler=make(old.handler)))
 
 
 def skip_sections(stack: ExitStack, name: str) -> None:
@@ -86,3 +84,8 @@ def skip_sections(stack: ExitStack, name: str) -> None:
 def constant(value: Any) -> Callable[[Any], Any]:
     """Return an argument for `replace` that makes the replaced function always return *value*."""
     return lambda _original: lambda *_args, **_named: value
+
+
+def _check_interpreted() -> None:
+    if is_compiled():
+        raise RuntimeError(f"bugs cannot be planted in compiled modules: set {INTERPRETED}=1")

@@ -15,7 +15,6 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.cluster.replication.maintenance import Maintenance
-from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.model import Task, TaskStatus, Worker
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.operations import bulk_operations
@@ -24,6 +23,7 @@ from quorate.cluster.state_machine.records import ready_tasks, type_options
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.worker_groups import by_seat
 from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, submissions
 
@@ -55,7 +55,7 @@ def _silence_for_ever(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def suspension(self: Maintenance, now: float) -> Any:
             decided = original(self, now)
-            return None if isinstance(decided, commands.Resume) else decided
+            return None if isinstance(decided, ResumeNode) else decided
 
         return suspension
 
@@ -72,15 +72,15 @@ def _paused_queues_served(stack: ExitStack) -> None:
 @planted("draining-workers-served", removes="a draining worker gets no new tasks", profile=PROFILE)
 def _draining_workers_served(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def drain(state: State, command: commands.Drain) -> Any:
+        def drain(state: State, command: Drain) -> Any:
             worker = state.space(command.namespace).workers.get(command.worker_id)
             if worker is None:
                 return original(state, command)
-            return commands.Draining(tuple(worker.leases.values()))
+            return Draining(tuple(worker.leases.values()))
 
         return drain
 
-    replace_command(stack, commands.Drain, make)
+    replace_command(stack, Drain, make)
 
 
 @planted("purge-takes-what-runs", removes="a purge leaves running tasks alone", profile=PROFILE)

@@ -14,10 +14,11 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.leader import Handed, Leading
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters
-from quorate.cluster.state_machine import commands
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases
+from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 
 
 @planted(
@@ -160,7 +161,7 @@ def _lease_token_reused(stack: ExitStack) -> None:
 )
 def _late_completion_accepted(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def complete(state: State, command: commands.Complete) -> Any:
+        def complete(state: State, command: Complete) -> Any:
             task = state.task(command.namespace, command.task_id)
             run = None if task is None else task.run
             if run is not None and run.worker_id is not None and run.lease_token is not None:
@@ -169,13 +170,13 @@ def _late_completion_accepted(stack: ExitStack) -> None:
 
         return complete
 
-    replace_command(stack, commands.Complete, make)
+    replace_command(stack, Complete, make)
 
 
 @planted("submit-ids-forgotten", removes="resubmitting a task id returns the same task")
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def submit(state: State, command: commands.Submit) -> Any:
+        def submit(state: State, command: Submit) -> Any:
             known = state.spaces.get("default")
             for new in command.tasks if known is not None else ():
                 if known.tasks.get(new.id) is not None:  # type: ignore[union-attr]
@@ -184,13 +185,13 @@ def _submit_ids_forgotten(stack: ExitStack) -> None:
 
         return submit
 
-    replace_command(stack, commands.Submit, make)
+    replace_command(stack, Submit, make)
 
 
 @planted("no-grace", removes="after an election, every worker gets a full lease period")
 def _no_grace(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def begin_term(state: State, command: commands.BeginTerm) -> Any:
+        def begin_term(state: State, command: BeginTerm) -> Any:
             until = state.grace_until_ms
             reply = original(state, command)
             state.grace_until_ms = until
@@ -198,7 +199,7 @@ def _no_grace(stack: ExitStack) -> None:
 
         return begin_term
 
-    replace_command(stack, commands.BeginTerm, make)
+    replace_command(stack, BeginTerm, make)
 
 
 @planted("cluster-time-jumps", removes="cluster time continues across a change of leader")

@@ -18,7 +18,7 @@ from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
 from quorate.cluster.errors import NotCaughtUp, NotCommitted
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.commands import Command, Complete, Fail, Register, Submit
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.new_task import (
     NO_EXTRAS,
@@ -31,7 +31,11 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
-from quorate.cluster.state_machine.queries import Count, GetTask, Query
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 REPEATS_MAX = 6
 QUEUES = ("default", "mail")
@@ -255,7 +259,7 @@ class Reader(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.pause_seconds)
-            await self.read(Count(), kind=self.dice.choice((Kind.READ, Kind.STALE)))
+            await self.read(GetCounts(), kind=self.dice.choice((Kind.READ, Kind.STALE)))
 
 
 def tag_of(command: Command[Any]) -> str | None:

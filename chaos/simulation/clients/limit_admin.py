@@ -9,12 +9,7 @@ import asyncio
 from typing import Any
 
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
-from quorate.cluster.state_machine.commands import (
-    Cancel,
-    Command,
-    SetKeyRetention,
-    Submit,
-)
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.new_task import (
@@ -30,6 +25,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
     Rate,
 )
+from quorate.cluster.state_machine.tasks.commands import Cancel, SetKeyRetention, Submit
 from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 
 

@@ -7,19 +7,15 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, Client
 from quorate.chaos.simulation.history import Outcome
-from quorate.cluster.state_machine.commands import Cancel, Drain, Retry
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import ListDead, ListTasks, ListWorkers, Query
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    RetryDead,
-)
+from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scheduling.queries import ListWorkers
+from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
+from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry
 
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
 

@@ -10,23 +10,20 @@ from quorate.chaos.simulation.clients.clients import DEADLY, LONG_DEADLY, QUEUES
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.hosts.clock import dice
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.state_machine.commands import (
-    Complete,
-    Fail,
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
     Offer,
     Offered,
-    Refusal,
-    Refused,
     Register,
-    Release,
     Renewed,
     SetTypeOptions,
 )
-from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.queries import WorkerLeases
+from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
 # second `Offer` command (its request for tasks).

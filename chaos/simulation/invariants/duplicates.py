@@ -8,19 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.commands import (
-    Command,
-    Refusal,
-    Refused,
+from quorate.cluster.state_machine.commands import Command, Refusal, Refused, Tick
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.new_task import Idempotency, NewTask
+from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
     Submitted,
     SubmittedTask,
-    Tick,
 )
-from quorate.cluster.state_machine.events import Event
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import Idempotency, NewTask
 from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.

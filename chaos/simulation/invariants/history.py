@@ -19,9 +19,10 @@ from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.queues import Answered, Promises
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Accepted, Command, Complete, Fail
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
 
 
 class Replayed(NamedTuple):

@@ -12,18 +12,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from quorate.chaos.simulation.invariants.suspects import HALVING_FROM, Suspicions
-from quorate.cluster.state_machine.commands import (
-    Command,
-    Complete,
-    Fail,
-    Heartbeat,
-    Offer,
-    Register,
-    Report,
-)
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 

@@ -10,16 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.cluster.state_machine.commands import (
-    Command,
-    Complete,
-    CompleteBatch,
-    Fail,
-    Heartbeat,
-    Release,
-)
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Release
 
 OVERRUNS_FROM = 4
 

@@ -17,27 +17,27 @@ from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
 from quorate.chaos.simulation.invariants.type_options import TypePromises
-from quorate.cluster.state_machine.commands import (
-    Command,
-    Drain,
-    Draining,
-    Heartbeat,
-    Register,
-    Resume,
-)
+from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus, Worker
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.operations.records import OperationKind, Operations
-from quorate.cluster.state_machine.queue_commands import (
+from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
-    PauseChanged,
     PurgeQueue,
-    Removed,
     RetryDead,
     Started,
 )
+from quorate.cluster.state_machine.operations.records import OperationKind, Operations
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Draining,
+    Heartbeat,
+    PauseChanged,
+    Register,
+    ResumeNode,
+)
+from quorate.cluster.state_machine.tasks.commands import Removed
 
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
@@ -73,7 +73,7 @@ class _Entry(NamedTuple):
         return cls(
             {reply.queue for _, reply in answered if isinstance(reply, PauseChanged)},
             {each.worker_id for each, _ in answered if isinstance(each, Heartbeat | Register)},
-            {each.node for each, _ in answered if isinstance(each, Resume)},
+            {each.node for each, _ in answered if isinstance(each, ResumeNode)},
             {reply.task_id for _, reply in answered if isinstance(reply, Removed)},
         )
 

@@ -12,11 +12,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
-from quorate.cluster.state_machine.commands import BeginTerm, Command, SetCalendar, SubmittedTask
+from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
-from quorate.cluster.state_machine.queries import GetTask
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -24,6 +23,9 @@ from quorate.cluster.state_machine.schedules.commands import (
 )
 from quorate.cluster.state_machine.schedules.due_moments import BACKLOG_FROM, FULL_PAUSE_MS
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 

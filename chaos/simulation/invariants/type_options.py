@@ -11,20 +11,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from quorate.cluster.state_machine.commands import (
-    Accepted,
-    Command,
-    Fail,
-    Refusal,
-    Refused,
-    SetTypeOptions,
-    Submit,
-)
+from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.tasks.commands import Accepted, Fail, Submit
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 

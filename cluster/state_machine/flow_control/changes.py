@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     SetLimit,
@@ -22,6 +23,11 @@ from quorate.cluster.state_machine.records.limit_registry import (
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    all_queues,
+    of_queue,
+)
 from quorate.cluster.state_machine.state import State
 
 FLOW_CONTROL_FROM = 3  # The first state machine version with limits, tenants and keys.
@@ -29,6 +35,9 @@ LIMITS_MAX = 10_000  # The maximum number of limits across all namespaces.
 SET_QUEUES_MAX = 10_000  # How many queues of a namespace may have settings.
 
 
+@handles(
+    SetQueue, code=32, since=FLOW_CONTROL_FROM, traffic=UPKEEP, scope=of_queue, describe=all_fields
+)
 def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """Replace a queue's settings, and lease the tasks that may start now.
 
@@ -57,6 +66,14 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     return SettingsChanged(command.queue, is_new=before == NO_SETTINGS)
 
 
+@handles(
+    SetLimit,
+    code=33,
+    since=FLOW_CONTROL_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
 def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
@@ -92,6 +109,14 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     return SettingsChanged(command.name, is_new=known is None)
 
 
+@handles(
+    DeleteLimit,
+    code=34,
+    since=FLOW_CONTROL_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
 def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refused:
     """Delete a limit, and lease the tasks that may start now."""
     key = (command.namespace, command.name)

@@ -12,6 +12,11 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    no_queue,
+)
 from quorate.cluster.state_machine.state import State
 
 
@@ -50,12 +55,14 @@ class ListLimits(Query[LimitPage]):
     namespace: str = DEFAULT_NAMESPACE
 
 
+@answers(GetLimit, scope=no_queue, hides=Hides.NOTHING)
 def get(state: State, query: GetLimit) -> LimitView | None:
     """The limit, if it is set."""
     limit = state.flow.by_key.get((query.namespace, query.name))
     return None if limit is None else _view(limit)
 
 
+@answers(ListLimits, scope=no_queue, hides=Hides.NOTHING)
 def list_page(state: State, query: ListLimits) -> LimitPage:
     """A page of the limits."""
     found: list[LimitView] = []

@@ -11,16 +11,30 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import Task, TaskStatus
 from quorate.cluster.state_machine.operations import filtered_actions
+from quorate.cluster.state_machine.operations.commands import (
+    ActOnTasks,
+    PurgeQueue,
+    RetryDead,
+    Started,
+)
+from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import (
     OPEN_MAX,
     Operation,
     OperationKind,
     Operations,
 )
-from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RetryDead, Started
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    ChoosesName,
+    Scope,
+    UsesQueue,
+    of_queue,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_and_retry, transitions
 
@@ -34,6 +48,7 @@ _WAITING = (
 )
 
 
+@handles(PurgeQueue, code=17, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     """Start removing the waiting tasks of a queue.
 
@@ -57,6 +72,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     )
 
 
+@handles(RetryDead, code=18, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def retry_dead(state: State, command: RetryDead) -> Started | Refused:
     """Start retrying dead letters, in the order in which they failed."""
     dead = state.space(command.namespace).dead
@@ -75,6 +91,20 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
     )
 
 
+def _of_action(command: ActOnTasks) -> Scope:
+    id_ = command.operation_id
+    name = ChoosesName(GetOperation(id_), id_, Refusal.OPERATION_CONFLICT)
+    return UsesQueue(command.filter.queue), name
+
+
+@handles(
+    ActOnTasks,
+    code=25,
+    since=FILTERS_FROM,
+    traffic=UPKEEP,
+    scope=_of_action,
+    describe=ActOnTasks.described,
+)
 def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
     """Start an action on the tasks that match a filter."""
     if state.machine_version < FILTERS_FROM:

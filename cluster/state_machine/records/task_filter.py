@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import Task, TaskStatus
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
 
 Pair = tuple[str, str]
+
+_FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
 
 
 class TaskFilter(NamedTuple):
@@ -41,6 +43,11 @@ class TaskFilter(NamedTuple):
         """Build a filter from unpacked *values*."""
         status, *others = values
         return cls(None if status is None else TaskStatus(status), *others)
+
+    @property
+    def plain(self) -> tuple[Any, ...]:
+        """The values to pack. Later fields are left out from the end while they are unset."""
+        return without_defaults(self, ANY_TASK, keep=_FIRST_FIELDS)
 
     def in_wall_time(self, calendar_offset_ms: int) -> TaskFilter:
         """The filter with its calendar times converted to wall times."""

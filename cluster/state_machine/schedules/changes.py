@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.commands import (
-    Refusal,
-    Refused,
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.schedules.commands import (
+    SCHEDULES_FROM,
     DeleteSchedule,
     PauseSchedule,
     PutSchedule,
@@ -19,18 +21,45 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
+from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import (
     SCHEDULE_BYTES,
     definition_bytes,
     schedule_bytes,
 )
+from quorate.cluster.state_machine.scope import (
+    AddsTasksLater,
+    ChoosesName,
+    Scope,
+    UsesRecord,
+)
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 
-SCHEDULES_FROM = 3  # The first state machine version with schedules.
 SCHEDULES_MAX = 100_000  # The maximum number of schedules across all namespaces.
 
 
+def _of_definition(command: PutSchedule) -> Scope:
+    def with_kind(kind: Kind) -> PutSchedule:
+        return replace(command, definition=command.definition._replace(kind=kind))
+
+    name = ChoosesName(GetSchedule(command.name), command.name, Refusal.ID_CONFLICT)
+    return AddsTasksLater(command.definition.kind, with_kind), name
+
+
+def _of_name(command: DeleteSchedule | PauseSchedule | ResumeSchedule | RunSchedule) -> Scope:
+    return (UsesRecord(GetSchedule(command.name), _unknown(command.name)),)
+
+
+@handles(
+    PutSchedule,
+    code=26,
+    since=SCHEDULES_FROM,
+    traffic=UPKEEP,
+    scope=_of_definition,
+    describe=PutSchedule.described,
+)
 def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     """Create or replace a schedule.
 
@@ -92,6 +121,14 @@ def _redefine(state: State, schedule: Schedule, definition: Definition, now_ms: 
     schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
 
 
+@handles(
+    DeleteSchedule,
+    code=27,
+    since=SCHEDULES_FROM,
+    traffic=UPKEEP,
+    scope=_of_name,
+    describe=all_fields,
+)
 def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
     """Delete a schedule. Its tasks are kept."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
@@ -103,6 +140,14 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
     return ScheduleChanged(schedule.name)
 
 
+@handles(
+    PauseSchedule,
+    code=28,
+    since=SCHEDULES_FROM,
+    traffic=UPKEEP,
+    scope=_of_name,
+    describe=all_fields,
+)
 def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     """Pause a schedule, or replace the note of a paused one."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
@@ -115,6 +160,14 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     return ScheduleChanged(schedule.name)
 
 
+@handles(
+    ResumeSchedule,
+    code=29,
+    since=SCHEDULES_FROM,
+    traffic=UPKEEP,
+    scope=_of_name,
+    describe=all_fields,
+)
 def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     """Continue a paused schedule."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
@@ -127,6 +180,9 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     return ScheduleChanged(schedule.name)
 
 
+@handles(
+    RunSchedule, code=30, since=SCHEDULES_FROM, traffic=UPKEEP, scope=_of_name, describe=all_fields
+)
 def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     """Submit one task now.
 

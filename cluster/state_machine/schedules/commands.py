@@ -7,11 +7,15 @@ They follow the conventions in `state_machine/commands.py`, and were added in st
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Noted, Refused, SubmittedTask
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
+from quorate.cluster.state_machine.descriptions import summarized, task_fields
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NewTask
 from quorate.cluster.state_machine.schedules.records import Definition
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
+
+SCHEDULES_FROM = 3  # The first state machine version with schedules.
 
 
 class ScheduleChanged(NamedTuple):
@@ -34,6 +38,20 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
     name: str
     definition: Definition
     namespace: str = DEFAULT_NAMESPACE
+
+    def described(self) -> dict[str, Any]:
+        """The fields for `/cluster/log`."""
+        definition = self.definition
+        task = NewTask("", definition.payload, definition.kind, extras=definition.extras)
+        return {
+            "name": self.name,
+            "timing": summarized(definition.timing._asdict()),
+            "task": task_fields(task),
+            "overlap": definition.overlap.value,
+            "catch_up": definition.catch_up.value,
+            "jitter_ms": definition.jitter_ms,
+            "namespace": self.namespace,
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +115,11 @@ class Plan(NamedTuple):
     missed: int = 0  # How many earlier occurrences are left out, because they are too late to run.
     missed_until_ms: int = 0  # The newest occurrence that is left out.
 
+    @classmethod
+    def of_plain(cls, values: tuple[Any, ...]) -> Plan:
+        """Build a plan from unpacked *values*."""
+        return cls(*values)
+
 
 @dataclass(frozen=True, slots=True)
 class PlanSchedules(Command[Noted]):
@@ -104,3 +127,7 @@ class PlanSchedules(Command[Noted]):
 
     op: ClassVar[str] = "plan_schedules"
     plans: tuple[Plan, ...]
+
+    def described(self) -> dict[str, Any]:
+        """The fields for `/cluster/log`."""
+        return {"plans": [summarized(plan._asdict()) for plan in self.plans]}

@@ -11,17 +11,11 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.commands import (
-    Cancel,
-    Noted,
-    Refusal,
-    Refused,
-    Submit,
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.schedules.commands import SCHEDULES_FROM, Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Overlap,
@@ -30,8 +24,12 @@ from quorate.cluster.state_machine.schedules.records import (
     by_timer,
     task_id_of,
 )
+from quorate.cluster.state_machine.scope import (
+    all_queues,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_and_retry, submissions
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
 
 # An occurrence still counts as on time if it is handled up to this much too late. Otherwise a
 # leader election could make a schedule miss an occurrence.
@@ -49,6 +47,14 @@ TYPE_QUEUES_FROM = 4
 BACKLOG_FROM = 4  # The first state machine version in which a schedule has a backlog.
 
 
+@handles(
+    PlanSchedules,
+    code=31,
+    since=SCHEDULES_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=PlanSchedules.described,
+)
 def plan(state: State, command: PlanSchedules) -> Noted:
     """Store the occurrences that the leader computed, except for schedules that changed since."""
     is_news = False

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Definition,
@@ -20,6 +21,11 @@ from quorate.cluster.state_machine.schedules.records import (
     ScheduleKey,
     Schedules,
     Timing,
+)
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    all_queues,
+    no_queue,
 )
 from quorate.cluster.state_machine.state import State
 
@@ -130,12 +136,14 @@ class ListZoned(Query[ZonedPage]):
     cursor: ScheduleKey = ("", "")  # The `next` cursor of the previous page.
 
 
+@answers(GetSchedule, scope=no_queue, hides=Hides.ANSWER)
 def get(state: State, query: GetSchedule) -> ScheduleView | None:
     """The schedule, if it exists."""
     schedule = state.of(Schedules).by_key.get((query.namespace, query.name))
     return None if schedule is None else _view(state, schedule)
 
 
+@answers(ListSchedules, scope=no_queue, hides=Hides.RECORDS | Hides.CURSORS)
 def list_page(state: State, query: ListSchedules) -> SchedulePage:
     """A page of the schedules. Its cursor is the name of the last schedule."""
     sees, queue_of = query.sees, state.type_options.queue_of
@@ -149,6 +157,7 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
     return SchedulePage(tuple([_view(state, schedule) for schedule in schedules]), following)
 
 
+@answers(CountSchedules, scope=all_queues, hides=Hides.NOTHING)
 def count(state: State, _query: CountSchedules) -> ScheduleCounts:
     """The number of schedules and their occurrence counters."""
     schedules = state.of(Schedules)
@@ -161,11 +170,13 @@ def count(state: State, _query: CountSchedules) -> ScheduleCounts:
     )
 
 
+@answers(ListUnplanned, scope=all_queues, hides=Hides.NOTHING)
 def list_unplanned(state: State, query: ListUnplanned) -> tuple[Unplanned, ...]:
     """The schedules whose next occurrences the leader must compute."""
     return tuple(map(_unplanned, islice(state.of(Schedules).unplanned.values(), query.limit)))
 
 
+@answers(ListZoned, scope=all_queues, hides=Hides.NOTHING)
 def list_zoned(state: State, query: ListZoned) -> ZonedPage:
     """A page of non-UTC schedules, which a new leader checks against its own time zone data."""
     page = list(islice(state.of(Schedules).after(query.cursor), query.limit))
@@ -180,11 +191,16 @@ def list_zoned(state: State, query: ListZoned) -> ZonedPage:
 
 
 def _unplanned(schedule: Schedule) -> Unplanned:
+    definition = schedule.definition
     return Unplanned(
-        *(schedule.namespace, schedule.name, schedule.number),
-        *(schedule.after_ms, schedule.moments),
-        *(schedule.definition.timing, schedule.definition.catch_up),
-        schedule.definition.jitter_ms,
+        schedule.namespace,
+        schedule.name,
+        schedule.number,
+        schedule.after_ms,
+        schedule.moments,
+        definition.timing,
+        definition.catch_up,
+        definition.jitter_ms,
     )
 
 

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.queue_commands import PauseChanged, PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scheduling.commands import PauseChanged, PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scope import (
+    of_queue,
+)
 from quorate.cluster.state_machine.state import State
 
 # The maximum number of paused queues per namespace. A limit is needed because a paused queue takes
@@ -11,6 +16,7 @@ from quorate.cluster.state_machine.state import State
 PAUSED_MAX = 10_000
 
 
+@handles(PauseQueue, code=15, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
     """Stop leasing the queue's tasks. Running tasks continue.
 
@@ -34,6 +40,7 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
     return PauseChanged(queue.name, is_paused=True, is_duplicate=False)
 
 
+@handles(ResumeQueue, code=16, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
     """Allow the queue's tasks to be leased again, and lease them now if workers have free slots."""
     queues = state.space(command.namespace).queues

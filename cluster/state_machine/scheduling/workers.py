@@ -19,26 +19,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Drain,
-    Draining,
-    Heartbeat,
-    Leave,
-    Left,
-    Noted,
-    Offer,
-    Offered,
-    Refusal,
-    Refused,
-    Register,
-    Registered,
-    Renewed,
-    Resume,
-    SetTypeOptions,
-    Suspend,
-    Ticked,
-)
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     LOST,
@@ -50,7 +32,32 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Draining,
+    Heartbeat,
+    Leave,
+    Left,
+    Offer,
+    Offered,
+    Register,
+    Registered,
+    Renewed,
+    ResumeNode,
+    SetTypeOptions,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.scope import (
+    ChoosesName,
+    Scope,
+    UsesQueue,
+    all_queues,
+    of_worker,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
@@ -63,6 +70,21 @@ LOST_REMEMBERED_MS: Final = 3_600_000  # How long a lost worker stays listed, in
 LOST_REMEMBERED_MAX: Final = 1_000
 
 
+def _of_new_worker(command: Register) -> Scope:
+    advice = ". Choose the worker's queues with --queues"
+    name = ChoosesName(GetWorker(command.worker_id), command.worker_id, Refusal.ID_CONFLICT)
+    return (*[UsesQueue(queue, advice) for queue in command.queues], name)
+
+
+@handles(
+    Register,
+    code=2,
+    since=1,
+    traffic=UPKEEP,
+    scope=_of_new_worker,
+    describe=all_fields,
+    is_signed=False,
+)
 def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
     worker = state.space(command.namespace).workers.get(command.worker_id)
@@ -102,6 +124,9 @@ def register(state: State, command: Register) -> Registered | Refused:
     return Registered(worker.id)
 
 
+@handles(
+    Offer, code=3, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields, is_signed=False
+)
 def offer(state: State, command: Offer) -> Offered | Refused:
     """Record how many tasks the worker accepts, and lease tasks to it."""
     worker = _session(state, command.namespace, command.worker_id)
@@ -127,6 +152,15 @@ def offer(state: State, command: Offer) -> Offered | Refused:
     return Offered(leases.held_by(state, worker, above=worker.epoch_token))
 
 
+@handles(
+    Heartbeat,
+    code=4,
+    since=1,
+    traffic=UPKEEP,
+    scope=of_worker,
+    describe=all_fields,
+    is_signed=False,
+)
 def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     """Extend the session and compare the leases that the worker reports with those in the state."""
     worker = _session(state, command.namespace, command.worker_id)
@@ -170,6 +204,7 @@ def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple
     return tuple(cancel)
 
 
+@handles(Drain, code=14, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields)
 def drain(state: State, command: Drain) -> Draining | Refused:
     """Give the worker no more tasks."""
     worker = _session(state, command.namespace, command.worker_id)
@@ -181,6 +216,9 @@ def drain(state: State, command: Drain) -> Draining | Refused:
     return Draining(tuple(worker.leases.values()))
 
 
+@handles(
+    Leave, code=5, since=1, traffic=UPKEEP, scope=of_worker, describe=all_fields, is_signed=False
+)
 def leave(state: State, command: Leave) -> Left | Refused:
     """End the session now and return its tasks to their queues."""
     worker = _session(state, command.namespace, command.worker_id)
@@ -201,6 +239,7 @@ def leave(state: State, command: Leave) -> Left | Refused:
     return Left(task_ids)
 
 
+@handles(BeginTerm, code=13, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
 def begin_term(state: State, command: BeginTerm) -> Ticked:
     """Extend every session by `lease_ms`, because heartbeats failed while there was no leader."""
     # Use the longer of the old and the new `lease_ms`, so that deadlines stay in order.
@@ -389,6 +428,14 @@ def _lost(worker: Worker) -> Refused:
 OPTIONS_KEPT_FROM: Final = 3
 
 
+@handles(
+    SetTypeOptions,
+    code=24,
+    since=OPTIONS_KEPT_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=SetTypeOptions.described,
+)
 def set_type_options(state: State, command: SetTypeOptions) -> Noted:
     """Replace the default options of the task types listed in the command."""
     if state.machine_version < OPTIONS_KEPT_FROM:
@@ -403,7 +450,8 @@ def set_type_options(state: State, command: SetTypeOptions) -> Noted:
     return Noted(any(news))
 
 
-def suspend(state: State, command: Suspend) -> Noted:
+@handles(SuspendNode, code=20, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
+def suspend(state: State, command: SuspendNode) -> Noted:
     """Give no new tasks to the node's workers. If the node has no workers, do nothing."""
     node = state.groups.nodes.get(command.node)
     if node is None or node.is_suspended:
@@ -413,7 +461,8 @@ def suspend(state: State, command: Suspend) -> Noted:
     return Noted(is_news=True)
 
 
-def resume(state: State, command: Resume) -> Noted:
+@handles(ResumeNode, code=21, since=1, traffic=UPKEEP, scope=all_queues, describe=all_fields)
+def resume(state: State, command: ResumeNode) -> Noted:
     """Give tasks to the node's workers again, at once."""
     node = state.groups.nodes.get(command.node)
     if node is None or not node.is_suspended:

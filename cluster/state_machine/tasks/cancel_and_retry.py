@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import Accepted, Cancel, Refusal, Refused, Retry
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import Task, TaskStatus
-from quorate.cluster.state_machine.queue_commands import Removed, RemoveDead
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    of_task,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import exceptions, leases, outcomes, suspects, transitions
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Cancel,
+    Removed,
+    RemoveDead,
+    Retry,
+)
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 
 
+@handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def cancel(state: State, command: Cancel) -> Accepted | Refused:
     """Cancel a waiting task now. If the task is running, ask its worker to stop it."""
     task = state.task(command.namespace, command.task_id)
@@ -38,6 +50,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     return Accepted(task.id, task.status, is_duplicate=is_repeat)
 
 
+@handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def retry(state: State, command: Retry) -> Accepted | Refused:
     """Restart a failed, cancelled or expired task, as if it had just been submitted."""
     task = state.task(command.namespace, command.task_id)
@@ -54,6 +67,7 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
+@handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
     """Remove a dead letter permanently."""
     task = state.task(command.namespace, command.task_id)

@@ -8,17 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.commands import (
-    Accepted,
-    BatchCompleted,
-    Complete,
-    CompleteBatch,
-    Fail,
-    Refusal,
-    Refused,
-    Release,
-    Report,
-)
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     COMPLETED,
@@ -30,6 +21,12 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    Scope,
+    UsesTask,
+    of_task,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     durations,
@@ -40,6 +37,15 @@ from quorate.cluster.state_machine.tasks import (
     transitions,
 )
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    BatchCompleted,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    Report,
+)
 
 BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
 # The first state machine version in which a failed start does not count as an attempt.
@@ -129,6 +135,9 @@ def _retry_after(
 _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its constructor.
 
 
+@handles(
+    Complete, code=6, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields, is_signed=False
+)
 def complete(state: State, command: Complete) -> Accepted | Refused:
     """Accept the result, unless a newer lease has superseded the token."""
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
@@ -148,6 +157,19 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     return _new(Accepted, (task.id, COMPLETED, False))
 
 
+def _of_results(command: CompleteBatch) -> Scope:
+    return tuple([UsesTask(task_id) for task_id, _, _ in command.results])
+
+
+@handles(
+    CompleteBatch,
+    code=37,
+    since=BATCHES_FROM,
+    traffic=UPKEEP,
+    scope=_of_results,
+    describe=all_fields,
+    is_signed=False,
+)
 def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     """Accept each result that `complete` would accept."""
     tasks = state.space(command.namespace).tasks
@@ -179,6 +201,7 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
     transitions.finish(state, task, COMPLETED, worker_id, run.attempts + 1)
 
 
+@handles(Fail, code=7, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields, is_signed=False)
 def fail(state: State, command: Fail) -> Accepted | Refused:
     """Count the failure, unless a newer lease has superseded the token."""
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
@@ -205,6 +228,9 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
+@handles(
+    Release, code=8, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields, is_signed=False
+)
 def release(state: State, command: Release) -> Accepted | Refused:
     """Requeue the task at its old position, or cancel it if cancellation was requested."""
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
@@ -219,6 +245,9 @@ def release(state: State, command: Release) -> Accepted | Refused:
     return Accepted(task.id, task.status)
 
 
+@handles(
+    Report, code=9, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields, is_signed=False
+)
 def report(state: State, command: Report) -> Accepted | Refused:
     """Store the newest progress, if the memory limit allows it."""
     if len(command.progress) > PAYLOAD_BYTES_MAX:

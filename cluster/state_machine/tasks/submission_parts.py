@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import Task
-from quorate.cluster.state_machine.new_task import TypeOptions, values_of_type_options
+from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.tasks import deadlines
 def _dump_options(state: State) -> Contents:
     items = state.type_options.items()
     for batch in batches(items, lambda named: sizes.type_options_bytes(named[1])):
-        yield [(namespace, values_of_type_options(options)) for namespace, options in batch]
+        yield [(namespace, options.plain) for namespace, options in batch]
 
 
 def _load_options(loading: Loading, *named: tuple[str, Row]) -> None:

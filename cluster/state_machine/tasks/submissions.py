@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 from quorate.cluster.state_machine import calendar, payloads
-from quorate.cluster.state_machine.commands import (
-    Noted,
-    Refusal,
-    Refused,
-    SetKeyRetention,
-    Submit,
-    SubmitEach,
-    Submitted,
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
 from quorate.cluster.state_machine.new_task import (
@@ -32,15 +24,32 @@ from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
+from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scope import (
+    all_queues,
+    new_tasks,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates, transitions
+from quorate.cluster.state_machine.tasks.commands import (
+    SetKeyRetention,
+    Submit,
+    SubmitEach,
+    Submitted,
+    SubmittedTask,
+)
 
 SUBMIT_EACH_FROM: Final = 3  # The first state machine version that has `SubmitEach`.
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
+def _described(command: Submit | SubmitEach) -> dict[str, Any]:
+    return {"tasks": [task_fields(task) for task in command.tasks]}
+
+
+@handles(Submit, code=1, since=1, traffic=SUBMISSION, scope=new_tasks, describe=_described)
 def submit(state: State, command: Submit) -> Submitted | Refused:
     """Add the new tasks. Tasks that already exist are left unchanged.
 
@@ -52,6 +61,14 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     return _submit(state, command.tasks, command.visible)
 
 
+@handles(
+    SubmitEach,
+    code=38,
+    since=SUBMIT_EACH_FROM,
+    traffic=SUBMISSION,
+    scope=new_tasks,
+    describe=_described,
+)
 def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
     """Accept or refuse each task separately, as if each had its own `Submit` command."""
     together = _submit(state, command.tasks, command.visible)
@@ -61,6 +78,14 @@ def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refu
     return tuple([each.tasks[0] if isinstance(each, Submitted) else each for each in replies])
 
 
+@handles(
+    SetKeyRetention,
+    code=39,
+    since=KEY_RETENTION_FROM,
+    traffic=UPKEEP,
+    scope=all_queues,
+    describe=all_fields,
+)
 def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
     """Set how long idempotency keys are kept. Keys that are older are then removed."""
     is_set = state.keys.retention_ms == command.retention_ms

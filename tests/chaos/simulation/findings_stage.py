@@ -24,9 +24,9 @@ from quorate.cluster.errors import NotCommitted
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel
 

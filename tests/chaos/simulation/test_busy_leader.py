@@ -5,10 +5,11 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.cluster.replication.maintenance import SILENCE_SECONDS
-from quorate.cluster.state_machine.commands import Register, Submit
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
+from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.chaos.simulation.findings_stage import Stage
 
 # The leader checks every 0.1 s, and a commit takes about 0.1 s. This limit allows twice the sum.
@@ -56,9 +57,9 @@ def test_a_new_schedule_is_planned_in_time(stage: Stage) -> None:
     put = stage.call(leader, lambda replica: replica.propose(PutSchedule("s", definition)))
     stage.wait(lambda: put.is_acknowledged, within=1.0)
 
-    assert machine.unplanned_schedules
+    assert machine.state.of(Schedules).unplanned
     assert _happens_under_load(
-        stage, leader, lambda: not machine.unplanned_schedules, REACTION_SECONDS
+        stage, leader, lambda: not machine.state.of(Schedules).unplanned, REACTION_SECONDS
     )
 
 

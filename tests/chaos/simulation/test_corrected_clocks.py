@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.chaos.simulation.findings_stage import Stage
 
 HOUR_MS = 3_600_000

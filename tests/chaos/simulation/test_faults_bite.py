@@ -16,8 +16,14 @@ from quorate.chaos.simulation.invariants.history import replay
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict
-from quorate.cluster.state_machine.commands import BeginTerm, Draining, Left
-from quorate.cluster.state_machine.queue_commands import PauseChanged, Removed, Started
+from quorate.cluster.state_machine.operations.commands import Started
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Draining,
+    Left,
+    PauseChanged,
+)
+from quorate.cluster.state_machine.tasks.commands import Removed
 
 AFTERWARDS_SECONDS = 3.0  # How long requests continue after the last fault.
 NODES = ("node1", "node2", "node3")

@@ -27,9 +27,10 @@ from quorate.cluster.errors import (
 from quorate.cluster.raft import log_replication as replicating_module
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine import machine as machine_module
-from quorate.cluster.state_machine.commands import Complete, Refusal, Submit
+from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.chaos.simulation.findings_stage import Fate, Stage, engine
 
 MakeStage = Callable[..., Stage]
@@ -673,8 +674,7 @@ def test_a_poisonous_command_stops_every_process_and_wedges_none(stage, monkeypa
     stage.run(0.5)
     stage.may_fail.update(node.name for node in stage.nodes)
     with monkeypatch.context() as patch:
-        table = {**machine_module._COMMANDS, Submit: _raise_a_bug}
-        patch.setattr(machine_module, "_COMMANDS", table)
+        patch.setitem(COMMANDS, Submit, COMMANDS[Submit]._replace(handler=_raise_a_bug))
         poison = stage.submit(leader, "poison", timeout_seconds=5.0)
         stage.wait(lambda: not any(node.is_up for node in stage.nodes), within=5.0)
     assert set(stage.failures) == {node.name for node in stage.nodes}

@@ -6,9 +6,9 @@ from quorate.chaos.simulation.history import Attempt, Kind, Outcome
 from quorate.chaos.simulation.invariants.history import judge_history, replay
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.commands import Submit
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 
 def submit(tag: str) -> Submit:
@@ -81,14 +81,14 @@ def test_a_later_write_with_a_lower_index_is_not_linearizable() -> None:
 
 def test_a_read_that_misses_what_was_acknowledged_before_it_is_not_linearizable() -> None:
     write = attempt("a", Outcome.OK, index=2, at=1.0)
-    read = Attempt("reader", Kind.READ, "node2", Count(), "", 2.0)
+    read = Attempt("reader", Kind.READ, "node2", GetCounts(), "", 2.0)
     read.outcome, read.index, read.returned = Outcome.OK, 1, 2.1
 
     assert "linearizable" in rules(ledger_of("a"), write, read)
 
 
 def test_a_stale_read_below_what_was_asked_for_is_broken() -> None:
-    read = Attempt("reader", Kind.STALE, "node2", Count(), "", 2.0, min_index=5)
+    read = Attempt("reader", Kind.STALE, "node2", GetCounts(), "", 2.0, min_index=5)
     read.outcome, read.index, read.returned = Outcome.OK, 1, 2.1
 
     assert "a client never reads older state" in rules(ledger_of("a"), read)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from quorate.chaos.simulation.invariants.lost_workers import IN_FORCE_FROM, Losses
-from quorate.cluster.state_machine.commands import Complete, Heartbeat, RaiseVersion, Register, Tick
+from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Register
+from quorate.cluster.state_machine.tasks.commands import Complete
 
 LEASE_MS = 15_000
 

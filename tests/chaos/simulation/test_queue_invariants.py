@@ -7,35 +7,33 @@ from typing import Any
 import pytest
 
 from quorate.chaos.simulation.invariants.queues import Promises
-from quorate.cluster.state_machine.commands import (
-    Complete,
-    Drain,
-    Fail,
-    Heartbeat,
-    Offer,
-    RaiseVersion,
-    Register,
-    Resume,
-    Submit,
-    Submitted,
-    SubmittedTask,
-    Suspend,
-)
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Run, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Idempotency, NewTask, Policy
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import ListTasks
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    RetryDead,
-)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Heartbeat,
+    Offer,
+    PauseQueue,
+    Register,
+    ResumeNode,
+    ResumeQueue,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.tasks.commands import (
+    Complete,
+    Fail,
+    RemoveDead,
+    Submit,
+    Submitted,
+    SubmittedTask,
+)
 
 WORKER = "worker"
 
@@ -97,9 +95,9 @@ def test_what_the_machine_does_breaks_nothing(log: Log) -> None:
         [*a_worker()],
         [Fail("a", 1, "no", retry=False)],
         [PauseQueue("default"), submit("d"), submit("e")],
-        [Suspend("node2"), ResumeQueue("default")],
+        [SuspendNode("node2"), ResumeQueue("default")],
         [PurgeQueue("purge", "default")],
-        [RetryDead("retry"), Resume("node2")],
+        [RetryDead("retry"), ResumeNode("node2")],
         [Fail("a", 2, "no", retry=False)],
         [RemoveDead("a")],
         [Drain(WORKER), submit("f")],
@@ -147,7 +145,7 @@ def test_a_lease_to_a_draining_worker_is_seen(log: Log) -> None:
 
 def test_a_lease_to_a_silent_nodes_worker_is_seen(log: Log) -> None:
     log.entry(*a_worker())
-    log.entry(Suspend("node2"), submit("a"))
+    log.entry(SuspendNode("node2"), submit("a"))
 
     assert log.entry(submit("b"), **leased("a")) == ["workers of a silent node get no new tasks"]
     assert log.entry(Heartbeat(WORKER, (), "node1")) == []

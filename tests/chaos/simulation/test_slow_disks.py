@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.cluster.raft.disk_speed import FORGET_SECONDS
-from quorate.cluster.state_machine.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.chaos.simulation.findings_stage import Stage
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.invariants.lost_workers import Losses
-from quorate.cluster.state_machine.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.tasks.test_suspects import MINUTE_MS, Fleet
 

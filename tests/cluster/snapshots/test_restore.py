@@ -14,7 +14,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import copies, file
 from quorate.cluster.snapshots.restore import read_backup, restore
-from quorate.cluster.state_machine.queries import Count, GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 
@@ -73,14 +74,14 @@ async def test_nodes_with_empty_disks_get_the_state_from_the_restored_one(
     await begin_with(nodes, backup)
 
     for replica in nodes.replicas.values():
-        counts = (await replica.read(Count())).value
+        counts = (await replica.read(GetCounts())).value
         assert sum(count for _, count in counts.by_status) == 1_000
         assert replica.cluster_id == "5" * 16
     index = (await nodes.leader().propose(a_task())).index
     assert index > NOW_MS
     hashes = set()
     for replica in nodes.replicas.values():
-        await replica.read(Count(), consistency=Consistency.STALE, min_index=index)
+        await replica.read(GetCounts(), consistency=Consistency.STALE, min_index=index)
         hashes.add(replica.machine.state_hash)
     assert len(hashes) == 1
 
@@ -97,7 +98,7 @@ async def test_one_restored_node_is_a_cluster_of_its_own(
     await nodes.stop("node1")
     node = await nodes.start("node1")
 
-    counts = (await node.read(Count())).value
+    counts = (await node.read(GetCounts())).value
     assert sum(count for _, count in counts.by_status) == 1_010
 
 
@@ -210,7 +211,8 @@ async def test_a_snapshot_stays_while_it_is_read_as_a_backup(
 
     assert kept == 2
     assert (
-        sum(n for _, n in read_backup(tmp_path / "backup").machine.answer(Count()).by_status) == 10
+        sum(n for _, n in read_backup(tmp_path / "backup").machine.answer(GetCounts()).by_status)
+        == 10
     )
 
 

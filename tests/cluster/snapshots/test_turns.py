@@ -10,7 +10,7 @@ import pytest
 from quorate.cluster.errors import StorageError, WireError
 from quorate.cluster.host import Frames, RealHost
 from quorate.cluster.raft.storage import Storage
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.transport.wire import Channel
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 
@@ -50,7 +50,7 @@ async def write(nodes: Cluster, entries: int) -> None:
     for _ in range(entries):
         await node.propose(a_task(), timeout_seconds=30)
     for node in nodes.replicas.values():
-        await node.read(Count())
+        await node.read(GetCounts())
 
 
 async def next_writer(writers: Writers) -> HeldHost:

@@ -6,28 +6,16 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Command,
-    Complete,
-    Fail,
-    Heartbeat,
-    Offer,
-    Register,
-    Submit,
-    Tick,
-)
+from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.queries import (
-    GetTask,
-    GetWorker,
-    TaskView,
-    WorkerLeases,
-    WorkerView,
-)
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases, WorkerView
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 
 
 class Driver:

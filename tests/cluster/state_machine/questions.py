@@ -7,24 +7,6 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
-    Complete,
-    Drain,
-    Fail,
-    Heartbeat,
-    Leave,
-    Offer,
-    Register,
-    Release,
-    Report,
-    Resume,
-    Retry,
-    SetTypeOptions,
-    Submit,
-    Suspend,
-)
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
     Backoff,
@@ -33,16 +15,32 @@ from quorate.cluster.state_machine.new_task import (
     Policy,
     TypeOptions,
 )
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    RetryDead,
-)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Leave,
+    Offer,
+    PauseQueue,
+    Register,
+    ResumeNode,
+    ResumeQueue,
+    SetTypeOptions,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    Fail,
+    Release,
+    RemoveDead,
+    Report,
+    Retry,
+    Submit,
+)
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
@@ -151,7 +149,7 @@ ACTIONS = st.builds(
     FILTERS,
 )
 BULK = st.builds(PurgeQueue, OPERATIONS, QUEUES) | DEAD_RETRIES
-SUSPENSIONS = st.builds(Suspend, NODES) | st.builds(Resume, NODES)
+SUSPENSIONS = st.builds(SuspendNode, NODES) | st.builds(ResumeNode, NODES)
 TERMS = st.builds(
     BeginTerm,
     NODES,

@@ -7,22 +7,24 @@ the caller says when the memory quota is exceeded, and the model checks what fol
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Noted, Refusal, Ticked
+from quorate.cluster.state_machine.operations.commands import Started
+from quorate.cluster.state_machine.scheduling.commands import (
+    Draining,
+    Left,
+    Offered,
+    PauseChanged,
+    Registered,
+    Renewed,
+)
+from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     BatchCompleted,
     Complete,
-    Draining,
-    Left,
-    Noted,
-    Offered,
-    Refusal,
-    Registered,
-    Renewed,
+    Removed,
     Submitted,
     SubmittedTask,
-    Ticked,
 )
-from quorate.cluster.state_machine.queue_commands import PauseChanged, Removed, Started
 from tests.cluster.state_machine.reference_records import (
     WAITING,
     KnownKey,

@@ -3,18 +3,17 @@
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.commands import Complete, Offer, RaiseVersion, Submit
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import (
-    CountTasks,
-    GetOperation,
-    ListFailures,
-    ListTasks,
-    ListWorkers,
-)
-from quorate.cluster.state_machine.queue_commands import ActOnTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import Offer
+from quorate.cluster.state_machine.scheduling.queries import ListWorkers
+from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
+from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.cluster.state_machine.forms import sources_only
 from tests.steps import counting_steps
 

@@ -6,8 +6,14 @@ from hypothesis import strategies as st
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START, Ring
+from quorate.cluster.state_machine.event_queries import (
+    Events,
+    EventsAfter,
+    EventsGone,
+    EventSpan,
+    GetEventSpan,
+)
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event, Position
-from quorate.cluster.state_machine.queries import Events, EventsAfter, EventsGone, EventSpan, Span
 
 
 @pytest.fixture
@@ -72,7 +78,7 @@ def test_a_reader_that_would_miss_an_event_is_told_from_where_none_is_missing(dr
     assert gone == EventsGone(Position(2, 0))
     assert isinstance(kept, Events)
     assert [event.task_id for event in kept.events] == ["c", "d", "e", "f"]
-    assert driver.machine.answer(Span()) == EventSpan(Position(2, 0), Position(6, 0))
+    assert driver.machine.answer(GetEventSpan()) == EventSpan(Position(2, 0), Position(6, 0))
 
 
 def test_large_errors_leave_room_for_fewer(monkeypatch):

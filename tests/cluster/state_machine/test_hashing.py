@@ -5,13 +5,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Accepted,
-    RaiseVersion,
-    Refusal,
-    Refused,
-    SubmittedTask,
-)
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
@@ -19,13 +13,15 @@ from quorate.cluster.state_machine.hashing import hashed_values
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, Kind
 from quorate.cluster.state_machine.operations import bulk_operations
-from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Timing
 from quorate.cluster.state_machine.scheduling import paused_queues
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks import submissions
+from quorate.cluster.state_machine.tasks.commands import Accepted, SubmittedTask
 
 EVENT = Event(1, 0, 1, 40, "failed", "a", error="broken")
 UNKNOWN = Refused(Refusal.TASK_UNKNOWN, "no such task", ("task_unknown", "a"))

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import Offer
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import (
@@ -20,6 +19,7 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
 from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 

@@ -1,15 +1,12 @@
 """The state machine as a whole: commands, queries, clocks, events and hash."""
 
-from quorate.cluster.state_machine import commands, queries, queue_commands
-from quorate.cluster.state_machine.commands import BeginTerm, Command, Report, Submit
-from quorate.cluster.state_machine.flow_control import commands as flow_commands
-from quorate.cluster.state_machine.flow_control import queries as flow_queries
-from quorate.cluster.state_machine.machine import _COMMANDS, _QUERIES, TERMS_MAX, StateMachine
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.machine import TERMS_MAX, StateMachine
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask, Query
-from quorate.cluster.state_machine.schedules import commands as schedule_commands
-from quorate.cluster.state_machine.schedules import queries as schedule_queries
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Report, Submit
 
 TASK = NewTask.of("a", "t", b"", "json")
 
@@ -17,21 +14,6 @@ TASK = NewTask.of("a", "t", b"", "json")
 def apply(machine, *entry, **clocks):
     times = {"index": 1, "term": 1, "cluster_time_ms": 0, "wall_time_ms": 0} | clocks
     return machine.apply_entry(entry, **times)
-
-
-def types_of(base, *modules):
-    members = [member for module in modules for member in vars(module).values()]
-    return {each for each in members if isinstance(each, type) and issubclass(each, base)} - {base}
-
-
-def test_every_command_has_its_line():
-    assert set(_COMMANDS) == types_of(
-        Command, commands, queue_commands, schedule_commands, flow_commands
-    )
-
-
-def test_every_query_has_its_line():
-    assert set(_QUERIES) == types_of(Query, queries, schedule_queries, flow_queries)
 
 
 def test_it_knows_the_newest_entry():
@@ -134,8 +116,8 @@ def test_the_hash_is_a_chain():
 
 def test_the_starts_of_recent_terms_are_recorded_from_version_4_on():
     machine = StateMachine()
-    apply(machine, commands.RaiseVersion(3), index=2, term=1)
-    apply(machine, commands.RaiseVersion(4), index=4, term=2)
+    apply(machine, RaiseVersion(3), index=2, term=1)
+    apply(machine, RaiseVersion(4), index=4, term=2)
     assert machine.state.term_starts == ()
 
     for term in range(3, 4 + TERMS_MAX):

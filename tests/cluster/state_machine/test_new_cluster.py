@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.event_queries import EventsAfter, EventsGone, GetEventSpan
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.new_cluster import LEAP, leap
-from quorate.cluster.state_machine.queries import EventsAfter, EventsGone, Span
 from tests.cluster.state_machine.conftest import Driver
 
 NOW_MS = 1_800_000_000_000
@@ -55,7 +55,7 @@ def test_the_distance_holds_even_if_the_clock_is_wrong() -> None:
 def test_readers_of_old_events_learn_that_these_are_gone() -> None:
     driver = Driver()
     driver.submit("a")
-    old = driver.machine.answer(Span()).newest
+    old = driver.machine.answer(GetEventSpan()).newest
 
     restored(driver)
 

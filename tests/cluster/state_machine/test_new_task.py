@@ -8,7 +8,6 @@ from quorate.cluster.state_machine.new_task import (
     TypeOptions,
     values_of_extras,
     values_of_kind,
-    values_of_type_options,
     without_defaults,
 )
 from quorate.cluster.state_machine.records.sizes import text_bytes, values_bytes
@@ -27,7 +26,7 @@ def test_records_have_the_lengths_that_releases_read():
     assert len(values_of_kind(Kind("t", "json", left_out=1))) == 15
     assert len(values_of_extras(Extras(traceparent="a"))) == 3
     assert len(values_of_extras(Extras(key="a"))) == 5
-    assert len(values_of_type_options(TypeOptions("t"))) == 11
+    assert len(TypeOptions("t").plain) == 11
 
 
 def test_only_the_strings_of_options_count_as_memory():

@@ -3,9 +3,10 @@
 import pytest
 
 from quorate.cluster.state_machine import paging
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import ListQueues, ListTasks
+from quorate.cluster.state_machine.scheduling.queries import ListQueues
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.tasks.commands import Submit
 
 
 @pytest.mark.parametrize(

@@ -6,11 +6,11 @@ import pytest
 
 from quorate.cluster.state_machine import machine
 from quorate.cluster.state_machine.all_parts import PARTS
-from quorate.cluster.state_machine.commands import Cancel
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_cluster import leap
 from quorate.cluster.state_machine.parts import Clock, Part, Parts, Section, Timer, batches
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 

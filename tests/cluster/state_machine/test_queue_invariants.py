@@ -7,10 +7,11 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency
 from quorate.cluster.state_machine.operations import records as operations
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.operations.records import Operations
-from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue
 from quorate.cluster.state_machine.records import idempotency
 from quorate.cluster.state_machine.scheduling import paused_queues
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 
 
 @pytest.fixture

@@ -12,9 +12,10 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
-from quorate.cluster import codec, compiled
+from quorate.cluster import compiled
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.events import EVENT_KINDS
+from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine.copying import copy_of
@@ -61,7 +62,7 @@ def test_the_same_log_gives_the_same_bytes_whatever_the_hash_seed(replayed, hash
 
 
 def test_the_log_meets_every_command(replayed):
-    assert replayed["ops"].keys() == {command_type.op for _, command_type in codec.OPS}
+    assert replayed["ops"].keys() == {command_type.op for command_type in COMMANDS}
 
 
 def test_the_log_meets_every_kind_of_event(replayed):

@@ -3,16 +3,11 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import (
-    Cancel,
-    NoteChange,
-    RaiseVersion,
-    Refusal,
-    Retry,
-    Signed,
-)
+from quorate.cluster.state_machine.commands import NoteChange, RaiseVersion, Refusal, Signed
 from quorate.cluster.state_machine.events import Event, values_of_event
-from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 
 
 def signatures(driver):

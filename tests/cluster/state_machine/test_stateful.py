@@ -15,22 +15,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
-    Complete,
-    CompleteBatch,
-    Fail,
-    Heartbeat,
-    Offer,
     RaiseVersion,
     Refusal,
     Refused,
-    Release,
-    Report,
-    Retry,
     SetCalendar,
-    SetKeyRetention,
-    Submit,
     Tick,
     Ticked,
 )
@@ -38,19 +26,24 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
-from quorate.cluster.state_machine.queries import (
-    Count,
-    GetOperation,
-    GetTask,
-    ListDead,
-    ListQueues,
-    ListTasks,
-    ListWorkers,
-    Timeline,
-    WorkerLeases,
-)
-from quorate.cluster.state_machine.queue_commands import RemoveDead
+from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Offer
+from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers, WorkerLeases
+from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    RemoveDead,
+    Report,
+    Retry,
+    SetKeyRetention,
+    Submit,
+)
+from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline
 from tests.cluster.state_machine.questions import (
     ACTIONS,
     ANYTHING,
@@ -368,7 +361,7 @@ class Clients(RuleBasedStateMachine):
         assert [task_of(view) for view in page.tasks] == expected
         for view, task in zip(page.tasks, tasks, strict=True):
             assert self.machine.answer(GetTask(view.id)) == view
-            kinds = [entry.kind for entry in self.machine.answer(Timeline(view.id)).entries]
+            kinds = [entry.kind for entry in self.machine.answer(GetTimeline(view.id)).entries]
             assert kinds == [task.story[0], *task.story[1:][-63:]]
 
     def workers_are_what_they_should_be(self):
@@ -381,7 +374,7 @@ class Clients(RuleBasedStateMachine):
 
     def counts_are_what_they_should_be(self):
         reference = self.reference
-        counts = self.machine.answer(Count())
+        counts = self.machine.answer(GetCounts())
         assert dict(counts.by_status) == counted(reference.tasks.values())
         assert counts.completed_ever == reference.completed_ever
         assert counts.workers_active == len(

@@ -8,19 +8,19 @@ from hypothesis import strategies as st
 
 from quorate.cluster import codec
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import Cancel, Release, Report, Retry
 from quorate.cluster.state_machine.event_history import EMPTY, ENTRIES_MAX
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import Timeline
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Report, Retry
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
 from tests.cluster.state_machine.workload import entries
 
 
 def told(driver, task_id="a"):
     """The task's timeline, with each entry shortened to one or two words."""
-    timeline = driver.machine.answer(Timeline(task_id))
+    timeline = driver.machine.answer(GetTimeline(task_id))
     return [
         " ".join(str(part) for part in (entry.kind, *entry[5:]) if part is not None)
         for entry in timeline.entries
@@ -39,7 +39,7 @@ def released(n, error=None):
 
 
 def test_a_task_that_is_not_there_has_none(driver):
-    assert driver.machine.answer(Timeline("a")) is None
+    assert driver.machine.answer(GetTimeline("a")) is None
 
 
 def test_a_waiting_task_was_submitted_and_pays_nothing_for_it(driver):
@@ -48,7 +48,7 @@ def test_a_waiting_task_was_submitted_and_pays_nothing_for_it(driver):
     driver.submit("b", delay_ms=5)
     driver.after(1)
 
-    now, later = (driver.machine.answer(Timeline(task_id)).entries for task_id in "ab")
+    now, later = (driver.machine.answer(GetTimeline(task_id)).entries for task_id in "ab")
 
     assert now == ((1, 1, 7, "submitted", TaskStatus.PENDING, None, None, None, None),)
     assert later == ((2, 1, 7, "submitted", TaskStatus.SCHEDULED, None, None, None, None),)
@@ -95,7 +95,7 @@ def test_entries_say_what_the_events_said(driver):
     driver.after(60_000)
     events += driver.events
 
-    entries = driver.machine.answer(Timeline("a")).entries
+    entries = driver.machine.answer(GetTimeline("a")).entries
 
     assert [entry.kind for entry in entries] == ["submitted", "leased", "retrying", "expired"]
     assert [tuple(entry) for entry in entries[1:]] == [
@@ -134,7 +134,7 @@ def test_timelines_and_events_are_one_story(seed, monkeypatch):
     assert len(kept) > 10
     oldest = machine.state.ring.dropped
     for task_id in kept:
-        timeline = machine.answer(Timeline(task_id))
+        timeline = machine.answer(GetTimeline(task_id))
         assert timeline.dropped == max(0, len(told[task_id]) - ENTRIES_MAX)
         newest = told[task_id][1:][-(ENTRIES_MAX - 1) :]
         assert list(map(tuple, timeline.entries)) == [told[task_id][0], *newest]
@@ -151,7 +151,7 @@ def test_the_first_and_the_newest_are_kept_and_the_others_counted(driver):
     for token in range(1, 101):
         driver.do(Release("a", token))
 
-    timeline = driver.machine.answer(Timeline("a"))
+    timeline = driver.machine.answer(GetTimeline("a"))
 
     assert len(timeline.entries) == ENTRIES_MAX
     assert timeline.entries[0].kind == "submitted"

@@ -1,17 +1,13 @@
 """Queries."""
 
-from quorate.cluster.state_machine.commands import Cancel, Drain, Leave, Submit
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import (
-    Count,
-    GetTask,
-    GetWorker,
-    ListTasks,
-    ListWorkers,
-    WorkerLeases,
-)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import Drain, Leave
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
+from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 
 def listed(driver, *, limit=50, cursor=None, namespace="default", **filters):
@@ -33,7 +29,7 @@ def test_what_is_not_there_is_none(driver):
 
 
 def test_asking_about_a_namespace_does_not_make_one(driver):
-    driver.machine.answer(Count("theirs"))
+    driver.machine.answer(GetCounts("theirs"))
 
     assert driver.machine.state.spaces == {}
 
@@ -167,7 +163,7 @@ def test_counts_name_every_status(driver):
     driver.submit("a", "b", "c")
     driver.complete("a")
 
-    counts = driver.machine.answer(Count())
+    counts = driver.machine.answer(GetCounts())
 
     assert [status for status, _ in counts.by_status] == list(TaskStatus)
     assert {status.value: n for status, n in counts.by_status if n} == {
@@ -184,4 +180,4 @@ def test_lost_and_draining_workers_are_not_counted_as_active(driver):
     driver.register("v")
     driver.do(Drain("v"))
 
-    assert driver.machine.answer(Count()).workers_active == 0
+    assert driver.machine.answer(GetCounts()).workers_active == 0

@@ -9,30 +9,11 @@ from typing import Any
 from quorate.cluster import codec
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
     Command,
-    Complete,
-    CompleteBatch,
-    Drain,
-    Fail,
-    Heartbeat,
-    Leave,
     NoteChange,
-    Offer,
     RaiseVersion,
-    Register,
-    Release,
-    Report,
-    Resume,
-    Retry,
     SetCalendar,
-    SetKeyRetention,
-    SetTypeOptions,
     Signed,
-    Submit,
-    SubmitEach,
-    Suspend,
     Tick,
 )
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
@@ -48,16 +29,8 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import ListWorkers, WorkerLeases
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RemoveDead,
-    ResumeQueue,
-    RetryDead,
-)
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -71,7 +44,34 @@ from quorate.cluster.state_machine.schedules.commands import (
 )
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.scheduling.commands import (
+    BeginTerm,
+    Drain,
+    Heartbeat,
+    Leave,
+    Offer,
+    PauseQueue,
+    Register,
+    ResumeNode,
+    ResumeQueue,
+    SetTypeOptions,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.scheduling.queries import ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import CODE_VERSIONS_FROM
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    RemoveDead,
+    Report,
+    Retry,
+    SetKeyRetention,
+    Submit,
+    SubmitEach,
+)
 
 QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")
@@ -145,8 +145,8 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (3, act_on_tasks(rng, index)),
         (1, RemoveDead(task_id)),
         (1, BeginTerm("node1", memory_bytes_max=rng.choice((None, 120_000, 1 << 30)))),
-        (3, Suspend(node)),
-        (3, Resume(node)),
+        (3, SuspendNode(node)),
+        (3, ResumeNode(node)),
         (1, RaiseVersion(rng.choice(VERSIONS))),
         (2, SetCalendar(-rng.randint(0, 5_000)) if machine.version >= DATES_FROM else Tick()),
         (5, Tick()),

@@ -8,9 +8,12 @@ import os
 import aiohttp
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, Register, Submit
+from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask, GetWorker, Span
+from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.client.connection import AnswerLost, Connection
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.wire.ids import new_id
@@ -109,7 +112,7 @@ async def test_a_read_that_waits_for_a_log_index_gets_nothing(
     guarded, web, replica, queue, lose, status
 ):
     token, task_id = Issued(guarded, web, "read"), await submitted(replica, queue)
-    index = (await replica.read(Span())).index + 3
+    index = (await replica.read(GetEventSpan())).index + 3
     waiting = await token.begin("GET", f"/tasks/{task_id}/events?min_index={index}")
 
     lose(guarded, token)

@@ -11,9 +11,10 @@ import pytest_asyncio
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.commands import RaiseVersion, SetTypeOptions
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.gate import Gate
 from quorate.gateway.app import create_app, open_app

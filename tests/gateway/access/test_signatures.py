@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.commands import Cancel, Heartbeat, Signed, Submit
+from quorate.cluster.state_machine.commands import Signed
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.signatures import signed
 

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from quorate.cluster.errors import NoQuorum, StorageError
 from quorate.cluster.snapshots.restore import read_backup
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.client import backup
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused

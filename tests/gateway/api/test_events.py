@@ -19,8 +19,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication import recent_events
 from quorate.cluster.replication.event_stream import Watch
 from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.api import events
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.errors import EventsGone, InvalidRequest, RequestRefused

@@ -15,7 +15,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import recovery
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.queries import Timeline
+from quorate.cluster.state_machine.tasks.queries import GetTimeline
 from tests.gateway.conftest import serve_replica
 from tests.ports import next_port
 
@@ -94,7 +94,7 @@ async def test_a_task_given_late_in_a_poll_is_the_workers_for_a_whole_lease(
     next_worker = await register(http, "default")
     _, taken = await call(http, f"/workers/{next_worker}/lease", wait=60)
 
-    timeline = (await replica.read(Timeline(task["id"]))).value
+    timeline = (await replica.read(GetTimeline(task["id"]))).value
     assert timeline is not None
     leased_ms = [entry.time_ms for entry in timeline.entries if entry.kind == "leased"]
     assert [lease["id"] for lease in given["tasks"] + taken["tasks"]] == [task["id"]] * 2

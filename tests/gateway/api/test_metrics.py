@@ -17,7 +17,7 @@ from prometheus_client.openmetrics.parser import (
 from prometheus_client.parser import text_string_to_metric_families
 
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.queue_commands import PauseQueue
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.gateway.api import metrics
 from quorate.gateway.client.connection import Connection
 

@@ -10,10 +10,10 @@ import pytest
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.commands import Submit
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.api import tasks as paging
 from quorate.gateway.api.tasks import LIMIT_SMALL, page
 from quorate.gateway.resources.submit_defaults import SubmitDefaults

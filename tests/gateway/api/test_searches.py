@@ -11,7 +11,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from quorate.cluster.state_machine import searches as slices
+from quorate.cluster.state_machine.searches import failures as failure_queries
+from quorate.cluster.state_machine.searches import queries as task_queries
 from quorate.gateway.api import searches
 from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.client.client import Client
@@ -32,7 +33,8 @@ async def client(url: str) -> AsyncIterator[Client]:
 @pytest.fixture
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let each step of a search examine one page of the index at most."""
-    monkeypatch.setattr(slices, "EXAMINED_MAX", 1)
+    for module in (task_queries, failure_queries):
+        monkeypatch.setattr(module, "EXAMINED_MAX", 1)
 
 
 async def submit(http: aiohttp.ClientSession, queue: str, **members: object) -> str:

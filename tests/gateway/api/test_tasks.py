@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.api.calls import call
@@ -437,11 +437,11 @@ async def test_head_goes_with_get(http: aiohttp.ClientSession) -> None:
 async def test_a_hundred_submissions_at_once_are_a_hundred_tasks(
     http: aiohttp.ClientSession, queue: str, replica: Replica
 ) -> None:
-    before = await replica.read(Count(), consistency=Consistency.STALE)
+    before = await replica.read(GetCounts(), consistency=Consistency.STALE)
 
     answers = await asyncio.gather(*(submit(http, queue=queue) for _ in range(100)))
 
-    after = await replica.read(Count(), consistency=Consistency.STALE)
+    after = await replica.read(GetCounts(), consistency=Consistency.STALE)
     assert len({task["id"] for task in answers}) == 100
     assert (
         sum(dict(after.value.by_status).values()) - sum(dict(before.value.by_status).values())

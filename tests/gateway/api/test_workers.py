@@ -9,7 +9,7 @@ import pytest
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.queries import GetWorker
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.gateway.client.client import Client
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.api.calls import call

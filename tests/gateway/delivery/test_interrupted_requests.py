@@ -10,15 +10,12 @@ import aiohttp
 import pytest
 
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown
-from quorate.cluster.state_machine.commands import (
-    Offer,
-    RaiseVersion,
-    Register,
-    SetTypeOptions,
-    Submit,
-)
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import NewTask, TypeOptions
-from quorate.cluster.state_machine.queries import GetTask, GetWorker
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register, SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.delivery.type_options import StatedOptions
 from quorate.gateway.wire.ids import new_id

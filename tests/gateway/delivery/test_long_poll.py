@@ -10,10 +10,12 @@ import pytest_asyncio
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.commands import Cancel, Offer, Register, Submit
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask, GetWorker, WorkerLeases
+from quorate.cluster.state_machine.scheduling.commands import Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema.outcomes import accepted

@@ -2,9 +2,11 @@
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.state_machine.commands import Register, Submit, Tick
+from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetTask
+from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema.requests import Wanted

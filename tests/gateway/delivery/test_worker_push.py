@@ -10,17 +10,10 @@ import pytest
 import pytest_asyncio
 
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.commands import (
-    Cancel,
-    Drain,
-    Leave,
-    Offer,
-    Register,
-    Release,
-    Submit,
-)
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import WorkerLeases
+from quorate.cluster.state_machine.scheduling.commands import Drain, Leave, Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.delivery.worker_push import Pushing
 from quorate.gateway.schema.outcomes import accepted

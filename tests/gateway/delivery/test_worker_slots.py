@@ -10,8 +10,8 @@ import pytest_asyncio
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.commands import Drain, Offer
-from quorate.cluster.state_machine.queries import GetWorker
+from quorate.cluster.state_machine.scheduling.commands import Drain, Offer
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 from tests.peers import WAIT_SECONDS, Peer

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.new_task import Backoff, Idempotency
-from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.resources import submissions
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format

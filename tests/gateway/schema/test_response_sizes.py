@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.model import Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, Kind, Policy
-from quorate.cluster.state_machine.queries import TaskView
+from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.schema import serializers
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting, tasks_fitting
 from quorate.gateway.wire.encoding import Format, decode_stored, encode

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.queries import GetWorker
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.gateway import app, websocket
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection

@@ -16,9 +16,10 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from quorate.cluster.errors import Overloaded
-from quorate.cluster.replication.admission import Backlog, Traffic
+from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.state_machine.registry import Traffic
 from quorate.gateway import BlockingClient
 from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import wait_until

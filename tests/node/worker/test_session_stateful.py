@@ -12,28 +12,24 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from quorate.cluster.state_machine.commands import (
-    Cancel,
-    Command,
-    Complete,
-    CompleteBatch,
-    Fail,
-    Heartbeat,
-    Leave,
-    Offer,
-    RaiseVersion,
-    Refused,
-    Register,
-    Release,
-    Report,
-    Submit,
-    Tick,
-)
+from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, Lease, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff, NewTask, Policy
-from quorate.cluster.state_machine.queries import Count, GetTask, GetWorker, WorkerLeases
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    Report,
+    Submit,
+)
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.worker.actions import Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.description import Description
 from quorate.node.worker.outcomes import Completed, Failed
@@ -327,7 +323,7 @@ class Worker(RuleBasedStateMachine):
         self.pass_time(20, is_heard=True)
 
     def is_done(self) -> bool:
-        counts = dict(self.cluster.machine.answer(Count()).by_status)
+        counts = dict(self.cluster.machine.answer(GetCounts()).by_status)
         ends = (TaskStatus.COMPLETED, TaskStatus.CANCELLED, TaskStatus.FAILED)
         done = sum(counts[end] for end in ends)
         is_quiet = self.offered_by is not None and not self.asks and not self.answers

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, Leave, Retry
-from quorate.cluster.state_machine.queue_commands import RemoveDead
+from quorate.cluster.state_machine.scheduling.commands import Leave
+from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry
 
 
 def test_tasks_of_a_key_run_one_at_a_time_in_order(driver):

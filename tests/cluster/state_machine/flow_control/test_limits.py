@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import Cancel, Refused
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.flow_control import changes
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
 )
 from quorate.cluster.state_machine.flow_control.queries import GetLimit, ListLimits
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 

@@ -2,23 +2,19 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    BeginTerm,
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.new_task import Policy
+from quorate.cluster.state_machine.schedules.commands import PutSchedule
+from quorate.cluster.state_machine.schedules.records import Overlap
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Leave, Offer
+from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
     CompleteBatch,
     Fail,
-    Heartbeat,
-    Leave,
-    Offer,
-    RaiseVersion,
-    Refusal,
     Release,
+    RemoveDead,
 )
-from quorate.cluster.state_machine.new_task import Policy
-from quorate.cluster.state_machine.queue_commands import RemoveDead
-from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Overlap
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner, definition

@@ -10,20 +10,24 @@ from hypothesis import strategies as st
 
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
-from quorate.cluster.state_machine.commands import (
-    Cancel,
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
+from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
+from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Leave,
+    PauseQueue,
+    ResumeQueue,
+)
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
     Release,
+    RemoveDead,
     Retry,
     Submit,
     SubmittedTask,
 )
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
-from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
-from quorate.cluster.state_machine.queue_commands import PauseQueue, RemoveDead, ResumeQueue
-from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

@@ -2,9 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion, Suspend
-from quorate.cluster.state_machine.queue_commands import PauseQueue
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, SuspendNode
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 
@@ -102,7 +103,7 @@ def test_a_task_that_is_further_ahead_takes_saved_units(driver):
 
 
 @pytest.mark.parametrize(
-    "command", [Cancel("big"), PauseQueue("big"), Leave("v"), Suspend("n2")], ids=repr
+    "command", [Cancel("big"), PauseQueue("big"), Leave("v"), SuspendNode("n2")], ids=repr
 )
 def test_saved_units_are_used_at_once_when_the_task_cannot_start_any_more(driver, command):
     driver.worker("v", queues=("big",), node="n2")

@@ -4,20 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    BeginTerm,
-    Cancel,
-    Complete,
-    Fail,
-    Refusal,
-    Report,
-    Submit,
-    Tick,
-)
+from quorate.cluster.state_machine.commands import Refusal, Tick
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Report, Submit
 
 # The quota's thresholds are multiples of one eighth of this limit, which is 10,000 bytes.
 MEMORY_BYTES_MAX = 80_000

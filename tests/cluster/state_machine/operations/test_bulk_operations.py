@@ -3,24 +3,23 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import Cancel, Complete, Refusal, Release, Retry, Tick
+from quorate.cluster.state_machine.commands import Refusal, Tick
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations import records as operations
+from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead, Started
+from quorate.cluster.state_machine.operations.queries import GetOperation, OperationView
 from quorate.cluster.state_machine.operations.records import REMEMBERED_MS, OperationKind
-from quorate.cluster.state_machine.queries import (
-    Count,
-    GetOperation,
-    GetQueue,
-    ListDead,
-    OperationView,
-)
-from quorate.cluster.state_machine.queue_commands import (
-    PauseQueue,
-    PurgeQueue,
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue
+from quorate.cluster.state_machine.scheduling.queries import GetQueue
+from quorate.cluster.state_machine.searches.queries import ListDead
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    Complete,
+    Release,
     RemoveDead,
-    RetryDead,
-    Started,
+    Retry,
 )
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.state_machine.records.test_dead_letters import dead, die
 
 
@@ -92,7 +91,7 @@ def test_a_purge_leaves_other_queues_and_namespaces_alone(driver):
     driver.do(PurgeQueue("o", "default"))
 
     assert driver.status("a") == "pending"
-    assert dict(driver.machine.answer(Count("theirs")).by_status)["pending"] == 1
+    assert dict(driver.machine.answer(GetCounts("theirs")).by_status)["pending"] == 1
 
 
 def test_purging_a_queue_that_has_nothing_is_over_at_once(driver):

@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.cluster.state_machine import paging, queries
-from quorate.cluster.state_machine.commands import Cancel, Refusal, Retry
-from quorate.cluster.state_machine.queries import ListDead
-from quorate.cluster.state_machine.queue_commands import Removed, RemoveDead
+from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.searches.queries import ListDead
+from quorate.cluster.state_machine.tasks.commands import Cancel, Removed, RemoveDead, Retry
 
 
 def die(driver, *ids, **fields):

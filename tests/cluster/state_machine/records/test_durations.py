@@ -2,10 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Release
-from quorate.cluster.state_machine.queries import ListDurations
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, OTHER, TYPES_MAX
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.cluster.state_machine.tasks.durations import COUNTED_FROM
+from quorate.cluster.state_machine.tasks.queries import ListDurations
 from tests.cluster.state_machine.copying import copy_of
 
 

@@ -3,13 +3,14 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import Cancel, Refusal, Submit, SubmittedTask
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask
-from quorate.cluster.state_machine.queries import Count
-from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS, slot_of
 from quorate.cluster.state_machine.tasks import submissions
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 PENDING = TaskStatus.PENDING
 
@@ -65,7 +66,7 @@ def test_a_conflict_within_a_command_refuses_all_of_it(driver):
     refused = submit(driver, keyed("a"), keyed("b", key="l"), keyed("c", body=b"other"))
 
     assert refused.refusal is Refusal.IDEMPOTENCY_CONFLICT
-    assert sum(number for _, number in driver.machine.answer(Count()).by_status) == 0
+    assert sum(number for _, number in driver.machine.answer(GetCounts()).by_status) == 0
     assert submitted(driver, keyed("d", key="l", body=b"new"))[0].is_duplicate is False
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, Leave, Release
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.queries import GetQueue, ListQueues
-from quorate.cluster.state_machine.queue_commands import PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release
 
 
 def queue(driver, name="default"):

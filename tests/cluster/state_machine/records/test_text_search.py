@@ -7,8 +7,8 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.payloads import JSON, MSGPACK
-from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.searches.queries import ListTasks
 
 FORMATS = {
     JSON: lambda value: json.dumps(value, ensure_ascii=False).encode(),

@@ -2,13 +2,7 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Noted,
-    RaiseVersion,
-    Refusal,
-    SetTypeOptions,
-    Submit,
-)
+from quorate.cluster.state_machine.commands import Noted, RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import (
     Backoff,
     Idempotency,
@@ -17,6 +11,8 @@ from quorate.cluster.state_machine.new_task import (
     TypeOptions,
 )
 from quorate.cluster.state_machine.records import type_options
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.state_machine.conftest import Driver
 
 EVERYTHING = 0b111111111

@@ -1,11 +1,17 @@
 """A test driver that computes the due times of schedules, as the leader of a cluster does."""
 
-from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Refused, Tick
+from quorate.cluster.state_machine.commands import RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.new_task import Kind
-from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
-from quorate.cluster.state_machine.schedules.records import MOMENTS_MIN, Definition, Timing
+from quorate.cluster.state_machine.schedules.records import (
+    MOMENTS_MIN,
+    Definition,
+    Schedules,
+    Timing,
+)
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.conftest import Driver
 
 MINUTE_MS = 60_000
@@ -54,7 +60,7 @@ class Planner(Driver):
     def pass_time(self, ms):
         """Advance the clocks, run the due timers, and plan new due times as a leader would."""
         self.after(ms)
-        while self.machine.unplanned_schedules:
+        while self.machine.state.of(Schedules).unplanned:
             self.plan()
 
     def leave_alone(self, ms):

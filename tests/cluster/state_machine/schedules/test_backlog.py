@@ -2,9 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.schedules.commands import PauseSchedule, ResumeSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Overlap
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 

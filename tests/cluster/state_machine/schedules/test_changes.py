@@ -2,9 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, RaiseVersion, Refusal, SetTypeOptions
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
@@ -26,6 +25,8 @@ from quorate.cluster.state_machine.schedules.queries import (
     ScheduleCounts,
 )
 from quorate.cluster.state_machine.schedules.records import Overlap, Timing
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
+from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.schedules.schedules import (
     MINUTE_MS,

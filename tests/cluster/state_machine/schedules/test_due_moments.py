@@ -3,11 +3,10 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.commands import BeginTerm, Cancel, Retry, SetCalendar
+from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.new_task import Extras
-from quorate.cluster.state_machine.queries import ListTasks
-from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -21,8 +20,12 @@ from quorate.cluster.state_machine.schedules.commands import (
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
     Overlap,
+    Schedules,
     task_id_of,
 )
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import (
     MINUTE_MS,
@@ -110,9 +113,9 @@ def test_without_moments_a_schedule_waits_for_the_leader(planner):
     planner.after(2 * MINUTE_MS)
     planner.after(0)
 
-    assert planner.machine.unplanned_schedules
+    assert planner.machine.state.of(Schedules).unplanned
     planner.plan()
-    assert not planner.machine.unplanned_schedules
+    assert not planner.machine.state.of(Schedules).unplanned
 
 
 def test_a_schedule_ends_with_its_last_moment(planner):
@@ -123,7 +126,7 @@ def test_a_schedule_ends_with_its_last_moment(planner):
     planner.after(HOUR_MS)
 
     assert planner.schedule().moments == ()
-    assert not planner.machine.unplanned_schedules
+    assert not planner.machine.state.of(Schedules).unplanned
     assert planner.machine.next_deadline().wall_ms != START_MS + HOUR_MS
 
 
@@ -385,7 +388,7 @@ def test_a_small_correction_of_the_calendar_repeats_nothing(planner):
 
 def test_a_thousand_moments_of_the_same_second_take_a_few_entries(planner):
     planner.do(*(PutSchedule(f"s{n}", definition(f"s{n}")) for n in range(1_000)))
-    while planner.machine.unplanned_schedules:
+    while planner.machine.state.of(Schedules).unplanned:
         planner.plan()
     planner.leave_alone(MINUTE_MS)
     for _ in range(8):

@@ -2,7 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Fail, Leave, RaiseVersion
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.scheduling.commands import Leave
+from quorate.cluster.state_machine.tasks.commands import Fail
 
 
 @pytest.fixture

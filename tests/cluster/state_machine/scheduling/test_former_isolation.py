@@ -2,22 +2,22 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Cancel,
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.scheduling import former_isolation
+from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
     Leave,
     Offer,
-    RaiseVersion,
-    Release,
-    Resume,
-    Retry,
-    Suspend,
+    PauseQueue,
+    ResumeNode,
+    ResumeQueue,
+    SuspendNode,
 )
-from quorate.cluster.state_machine.flow_control.commands import SetLimit
-from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
-from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.scheduling import former_isolation
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
 from quorate.cluster.state_machine.tasks.suspects import SUSPECTS_FROM
 
 LEASE_MS = 15_000
@@ -364,10 +364,10 @@ def test_a_suspect_waits_for_its_limit_and_then_goes_first(driver):
 def test_a_suspended_node_is_given_no_suspect(driver):
     make_suspects(driver, "a", "b")
     driver.worker("w", queues=BOTH)
-    driver.do(Suspend("n1"))
+    driver.do(SuspendNode("n1"))
     resume(driver)
     suspended = driver.held()
-    driver.do(Resume("n1"))
+    driver.do(ResumeNode("n1"))
 
     assert (suspended, driver.held()) == ([], ["a"])
 

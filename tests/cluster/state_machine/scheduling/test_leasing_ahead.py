@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Complete,
-    Drain,
-    Heartbeat,
-    Offer,
-    RaiseVersion,
-    Release,
-    Suspend,
-)
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
+from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Offer, SuspendNode
 from quorate.cluster.state_machine.scheduling.scheduler import AHEAD_BYTES_MAX
+from quorate.cluster.state_machine.tasks.commands import Complete, Release
 from tests.cluster.state_machine.conftest import Driver
 
 
@@ -100,7 +94,7 @@ def test_some_tasks_wait_for_a_free_slot_and_are_not_overtaken(busy: Driver, fie
         (Offer("w", 2, 1, is_standing=False, ahead=(("t", 2),)), []),
         (Heartbeat("w", (1,), "n1", blocked_slots=1), []),
         (Drain("w"), []),
-        (Suspend("n1"), []),
+        (SuspendNode("n1"), []),
     ],
 )
 def test_these_commands_end_leasing_ahead(busy: Driver, command, held) -> None:

@@ -1,10 +1,16 @@
 """Paused queues: none of their tasks is leased until they are resumed."""
 
-from quorate.cluster.state_machine.commands import Complete, Offer, Refusal, Release, Submit
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.queries import GetQueue
-from quorate.cluster.state_machine.queue_commands import PauseChanged, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling import paused_queues
+from quorate.cluster.state_machine.scheduling.commands import (
+    Offer,
+    PauseChanged,
+    PauseQueue,
+    ResumeQueue,
+)
+from quorate.cluster.state_machine.scheduling.queries import GetQueue
+from quorate.cluster.state_machine.tasks.commands import Complete, Release, Submit
 
 
 def pause(driver, name="default"):

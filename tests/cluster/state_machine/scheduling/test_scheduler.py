@@ -2,10 +2,11 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, Offer, Release, Submit
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import AGEING_MS, turn_of
 from quorate.cluster.state_machine.new_task import PRIORITY_MAX, NewTask
+from quorate.cluster.state_machine.scheduling.commands import Offer
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
 from quorate.cluster.state_machine.tasks.transitions import next_turn
 
 

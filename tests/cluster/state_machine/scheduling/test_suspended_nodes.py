@@ -5,19 +5,18 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import (
-    Complete,
-    Drain,
-    Heartbeat,
-    Noted,
-    Offer,
-    RaiseVersion,
-    Register,
-    Resume,
-    Suspend,
-)
+from quorate.cluster.state_machine.commands import Noted, RaiseVersion
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling import scheduler
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Heartbeat,
+    Offer,
+    Register,
+    ResumeNode,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.tasks.commands import Complete
 from tests.cluster.state_machine.conftest import Driver
 
 
@@ -39,7 +38,7 @@ def kinds(driver: Driver) -> list[str]:
 def test_a_suspended_nodes_workers_are_given_nothing_new(machine: Driver) -> None:
     join(machine, "w1", "node1")
 
-    assert machine.do(Suspend("node1")) == Noted(is_news=True)
+    assert machine.do(SuspendNode("node1")) == Noted(is_news=True)
     machine.submit("t1")
 
     assert machine.task("t1").status is TaskStatus.PENDING
@@ -48,7 +47,7 @@ def test_a_suspended_nodes_workers_are_given_nothing_new(machine: Driver) -> Non
 def test_a_worker_of_another_node_takes_what_the_suspended_one_would(machine: Driver) -> None:
     join(machine, "w1", "node1", slots=2)
     join(machine, "w2", "node2", slots=1)
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
 
     machine.submit("t1", "t2")
 
@@ -58,10 +57,10 @@ def test_a_worker_of_another_node_takes_what_the_suspended_one_would(machine: Dr
 
 def test_a_resumed_nodes_workers_are_served_at_once(machine: Driver) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
     machine.submit("t1")
 
-    assert machine.do(Resume("node1")) == Noted(is_news=True)
+    assert machine.do(ResumeNode("node1")) == Noted(is_news=True)
 
     assert kinds(machine) == ["node_resumed", "leased"]
     assert machine.task("t1").worker_id == "w1"
@@ -70,7 +69,7 @@ def test_a_resumed_nodes_workers_are_served_at_once(machine: Driver) -> None:
 def test_a_suspended_worker_keeps_its_leases_and_settles_them(machine: Driver) -> None:
     join(machine, "w1", "node1")
     machine.submit("t1", "t2")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
 
     machine.do(Complete("t1", 1, b"42"))
 
@@ -80,7 +79,7 @@ def test_a_suspended_worker_keeps_its_leases_and_settles_them(machine: Driver) -
 
 def test_a_suspended_worker_keeps_its_deadline(machine: Driver) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
 
     machine.after(14_999)
     assert "worker_lost" not in kinds(machine)
@@ -93,7 +92,7 @@ def test_a_heartbeat_through_another_node_moves_the_worker_and_is_served_there(
     machine: Driver,
 ) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
     machine.submit("t1")
 
     machine.do(Heartbeat("w1", (), "node2"))
@@ -117,7 +116,7 @@ def test_a_draining_worker_moves_with_its_heartbeat_and_is_given_nothing(machine
 
 def test_a_heartbeat_through_the_suspended_node_itself_changes_nothing(machine: Driver) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
     machine.submit("t1")
 
     machine.do(Heartbeat("w1", (), "node1"))
@@ -127,14 +126,16 @@ def test_a_heartbeat_through_the_suspended_node_itself_changes_nothing(machine: 
 
 def test_a_suspended_nodes_last_worker_takes_the_suspension_with_it(machine: Driver) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
 
     machine.after(15_000)
 
     assert machine.machine.worker_nodes == {}
 
 
-@pytest.mark.parametrize("command", [Suspend("node9"), Resume("node9"), Resume("node1")])
+@pytest.mark.parametrize(
+    "command", [SuspendNode("node9"), ResumeNode("node9"), ResumeNode("node1")]
+)
 def test_what_concerns_nobody_or_holds_already_is_no_news(machine: Driver, command) -> None:
     join(machine, "w1", "node1")
 
@@ -144,9 +145,9 @@ def test_what_concerns_nobody_or_holds_already_is_no_news(machine: Driver, comma
 
 def test_a_node_is_suspended_once(machine: Driver) -> None:
     join(machine, "w1", "node1")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
 
-    assert machine.do(Suspend("node1")) == Noted(is_news=False)
+    assert machine.do(SuspendNode("node1")) == Noted(is_news=False)
 
 
 def test_a_node_with_many_workers_is_served_a_bounded_number_of_tasks_an_entry(
@@ -155,10 +156,10 @@ def test_a_node_with_many_workers_is_served_a_bounded_number_of_tasks_an_entry(
     monkeypatch.setattr(scheduler, "LEASES_MAX", 2)
     join(machine, "w1", "node1", slots=3)
     join(machine, "w2", "node1", slots=3, tag="gpu")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
     machine.submit(*(f"t{number}" for number in range(6)))
 
-    machine.do(Resume("node1"))
+    machine.do(ResumeNode("node1"))
     leased = kinds(machine).count("leased")
 
     assert leased == 4  # The scheduler runs twice: after the command and after the timers.
@@ -170,7 +171,7 @@ def test_a_node_with_many_workers_is_served_a_bounded_number_of_tasks_an_entry(
 def test_a_suspension_travels_in_a_snapshot(machine: Driver) -> None:
     join(machine, "w1", "node1")
     join(machine, "w2", "node2")
-    machine.do(Suspend("node1"))
+    machine.do(SuspendNode("node1"))
     machine.do(RaiseVersion(3))
     loader = codec.StateMachineLoader()
     for section in codec.dump_state_machine(machine.machine):

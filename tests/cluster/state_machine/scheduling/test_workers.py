@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
-    Cancel,
     Drain,
     Draining,
     Heartbeat,
@@ -12,11 +12,11 @@ from quorate.cluster.state_machine.commands import (
     Left,
     Offer,
     Offered,
-    Refusal,
     Registered,
     Renewed,
 )
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 LEASE_MS = 15_000
 HEARTBEAT_MS = 5_000
@@ -500,7 +500,7 @@ def test_ten_thousand_leases_due_at_once_go_back_a_thousand_an_entry(driver):
     driver.cluster_ms += LEASE_MS
     for _ in range(5):
         driver.after(0)
-        pending.append(driver.machine.answer(Count()).by_status[2][1])
+        pending.append(driver.machine.answer(GetCounts()).by_status[2][1])
 
     assert pending == [999, 1_997, 2_995, 3_000, 3_000]
 

@@ -5,7 +5,7 @@ from dataclasses import fields
 import pytest
 
 from quorate.cluster.state_machine import event_history, timers
-from quorate.cluster.state_machine.commands import Cancel, Leave, RaiseVersion, Tick
+from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import (
@@ -18,14 +18,9 @@ from quorate.cluster.state_machine.model import (
     due_key,
 )
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Kind, Policy
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
-from quorate.cluster.state_machine.queue_commands import (
-    ActOnTasks,
-    PauseQueue,
-    PurgeQueue,
-    RetryDead,
-)
 from quorate.cluster.state_machine.records.dead_letters import DeadLetters
 from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.idempotency import Keys
@@ -46,9 +41,11 @@ from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue
 from quorate.cluster.state_machine.snapshot.reader import UnknownVersion
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only

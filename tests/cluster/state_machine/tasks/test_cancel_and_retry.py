@@ -2,8 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Accepted, Cancel, Fail, Refusal, Release, Retry
+from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, Fail, Release, Retry
 
 
 def test_a_pending_task_is_cancelled_at_once(driver):

@@ -2,11 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, RaiseVersion, Retry, Submit
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy, Unique, UniqueAmong
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queue_commands import ActOnTasks, PurgeQueue, RemoveDead
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

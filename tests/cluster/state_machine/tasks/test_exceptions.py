@@ -2,9 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, Fail, RaiseVersion, Retry
-from quorate.cluster.state_machine.queries import GetTask
-from quorate.cluster.state_machine.queue_commands import RemoveDead
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Fail, RemoveDead, Retry
 from quorate.cluster.state_machine.tasks.exceptions import ATTEMPTS_MAX
 from tests.cluster.state_machine.copying import copy_of
 

@@ -2,10 +2,11 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import BeginTerm, SetKeyRetention, Submit
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Unique, UniqueAmong
-from quorate.cluster.state_machine.queue_commands import PurgeQueue
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks import submissions
+from quorate.cluster.state_machine.tasks.commands import SetKeyRetention, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 

@@ -2,18 +2,17 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.scheduling.commands import Offer
+from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Complete,
     CompleteBatch,
     Fail,
-    Offer,
-    RaiseVersion,
-    Refusal,
     Release,
     Report,
 )
-from quorate.cluster.state_machine.model import TaskStatus
 
 
 @pytest.fixture

@@ -2,10 +2,11 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import Cancel, RaiseVersion, Retry
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import Backoff
-from quorate.cluster.state_machine.queue_commands import PauseQueue
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 
 CALM = Backoff(jitter_thousandths=0)
 

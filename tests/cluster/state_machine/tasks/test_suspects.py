@@ -2,18 +2,17 @@
 
 import pytest
 
-from quorate.cluster.state_machine.commands import (
-    Cancel,
+from quorate.cluster.state_machine.commands import RaiseVersion, Tick
+from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.scheduling.commands import (
     Heartbeat,
     Offer,
-    RaiseVersion,
-    Release,
-    Retry,
-    Tick,
+    PauseQueue,
+    ResumeQueue,
 )
-from quorate.cluster.state_machine.flow_control.commands import SetLimit
-from quorate.cluster.state_machine.queue_commands import PauseQueue, PurgeQueue, ResumeQueue
-from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 

@@ -1,7 +1,8 @@
 """Due actions: expiry, removal, and the deadlines reported for them."""
 
-from quorate.cluster.state_machine.commands import Cancel, Release, Tick, Ticked
-from quorate.cluster.state_machine.queries import Count
+from quorate.cluster.state_machine.commands import Tick, Ticked
+from quorate.cluster.state_machine.tasks.commands import Cancel, Release
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 DAY_MS = 86_400_000
 
@@ -91,7 +92,7 @@ def test_removed_tasks_stay_counted_as_completed(driver):
     driver.submit("a", retention_ms=0)
     driver.complete("a")
 
-    assert driver.machine.answer(Count()).completed_ever == 1
+    assert driver.machine.answer(GetCounts()).completed_ever == 1
 
 
 def test_a_tick_tells_how_much_was_due(driver):

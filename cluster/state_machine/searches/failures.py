@@ -1,30 +1,24 @@
-"""Answers queries that search tasks.
+"""The query that groups dead letters by their errors, and its answer.
 
-Each query examines a limited number of tasks, so that it takes only a few milliseconds. To get the
-rest, the caller continues from the cursor in the answer.
+Like the queries in `queries.py`, it examines a limited number of tasks and returns a cursor.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from itertools import islice
 from operator import add
+from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import Run, Task
-from quorate.cluster.state_machine.operations import filtered_actions
-from quorate.cluster.state_machine.queries import (
-    EXAMINED_MAX,
-    FAILURE_STEP_MS,
-    FAILURE_STEPS,
-    CountTasks,
-    FailureGroup,
-    Failures,
-    ListFailures,
-    ListTasks,
-    TaskCount,
-    TaskPage,
-    TaskView,
+from quorate.cluster.state_machine.model import (
+    Run,
+    Task,
 )
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+)
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_CHARACTERS_MAX,
     PATTERN_WORK,
@@ -32,52 +26,56 @@ from quorate.cluster.state_machine.records.error_patterns import (
     pattern_of,
     surcharge_of_pattern,
 )
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    UsesQueue,
+)
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.views import task_view
+
+FAILURE_STEPS = 30  # The number of time buckets in the histogram of failures.
 
 
-def list_tasks(state: State, query: ListTasks) -> TaskPage:
-    """A page of the tasks that match.
-
-    The cursor is a task number. The next page contains the tasks with lower numbers.
-    """
-    bound = state.newest_number + 1 if query.cursor is None else query.cursor
-    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    listing = state.space(query.namespace).listing
-    found: list[TaskView] = []
-    examined = 0
-    for look in listing.search(bound, wanted, query.sees):
-        if look.task is not None:
-            if len(found) >= query.limit:
-                return TaskPage(tuple(found), bound)
-            found.append(task_view(state, look.task))
-        bound = look.cursor
-        examined += look.examined + look.surcharge
-        if examined >= EXAMINED_MAX:
-            # Look ahead without the filters, which may take as long for one task as this step did.
-            is_more = next(listing.search(bound, TaskFilter()), None) is not None
-            return TaskPage(tuple(found), bound if is_more else None)
-    return TaskPage(tuple(found), None)
+FAILURE_STEP_MS = 120_000  # The length of one time bucket.
 
 
-def count_tasks(state: State, query: CountTasks) -> TaskCount:
-    """The number of tasks that an action would change. The newest tasks are examined first."""
-    action = filtered_actions.ACTIONS[query.action]
-    bound = state.newest_number + 1 if query.cursor is None else query.cursor
-    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    looks = state.space(query.namespace).listing.search(bound, wanted)
-    matching = examined = 0
-    for look in looks:
-        if look.task is not None and action.applies(look.task):
-            matching += 1
-        examined += look.examined + look.surcharge
-        if examined >= EXAMINED_MAX:
-            return TaskCount(matching, look.cursor)
-    return TaskCount(matching, None)
+class FailureGroup(NamedTuple):
+    """Dead letters of one type whose errors have the same pattern. Times are as in `TaskView`."""
+
+    type: str
+    pattern: str  # See `error_patterns.py`.
+    # The first line of the error message, if that line is short and the same for all these tasks.
+    # Otherwise this field repeats `pattern`.
+    error: str
+    failures: int
+    first_ms: int  # When the first of these tasks failed.
+    last_ms: int
+    task_id: str  # The task that failed last.
+    # The number of failures in each of the `FAILURE_STEPS` time buckets, oldest first.
+    steps: tuple[int, ...]
 
 
+class Failures(NamedTuple):
+    """The examined dead letters in groups, and the cursor to continue from."""
+
+    groups: tuple[FailureGroup, ...]
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ListFailures(Query[Failures]):
+    """The matching dead letters, grouped by task type and error pattern, newest first."""
+
+    filter: TaskFilter = ANY_TASK
+    cursor: int | None = None  # The `next` cursor of the previous answer.
+    namespace: str = DEFAULT_NAMESPACE
+    # The end of the last time bucket, in calendar time. Later failures also count in that bucket.
+    until_ms: int = 0
+
+
+@answers(ListFailures, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
 def list_failures(state: State, query: ListFailures) -> Failures:
     """Group a batch of dead letters, newest first.
 

@@ -1,8 +1,14 @@
 """The reason why a task is waiting, as a one-word code and as a readable message."""
 
-from quorate.cluster.state_machine.commands import Cancel, Drain, Heartbeat, RaiseVersion, Suspend
-from quorate.cluster.state_machine.queries import Count
-from quorate.cluster.state_machine.queue_commands import PauseQueue
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Heartbeat,
+    PauseQueue,
+    SuspendNode,
+)
+from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.queries import GetCounts
 
 NO_SLOT = "no worker that can run this task has a free slot"
 
@@ -45,7 +51,7 @@ def test_a_task_says_that_handlers_block_the_slots(driver):
         "slot",
         f"{NO_SLOT}; 2 slots are blocked by handlers that do not stop",
     )
-    assert driver.machine.answer(Count()).slots_blocked == 2
+    assert driver.machine.answer(GetCounts()).slots_blocked == 2
 
 
 def test_a_slot_that_is_blocked_no_longer_is_not_counted(driver):
@@ -64,7 +70,7 @@ def test_blocked_slots_leave_with_their_worker(driver):
     driver.do(Drain("v"))
     block(driver, "v", 1)
 
-    assert driver.machine.answer(Count()).slots_blocked == 0
+    assert driver.machine.answer(GetCounts()).slots_blocked == 0
 
 
 def test_a_task_in_a_paused_queue_waits_for_that(driver):
@@ -85,7 +91,7 @@ def test_a_draining_worker_serves_nothing(driver):
 
 def test_a_task_whose_workers_are_out_of_reach_says_so(driver):
     driver.worker()
-    driver.do(Suspend("n1"))
+    driver.do(SuspendNode("n1"))
     driver.submit("a")
 
     assert waiting(driver, "a") == (

@@ -2,18 +2,19 @@
 
 import pytest
 
-from quorate.cluster.state_machine import searches
-from quorate.cluster.state_machine.commands import RaiseVersion, SetTypeOptions
+from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.queries import (
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.searches import failures as failure_queries
+from quorate.cluster.state_machine.searches import queries as task_queries
+from quorate.cluster.state_machine.searches.failures import (
     FAILURE_STEP_MS,
     FAILURE_STEPS,
-    CountTasks,
     ListFailures,
-    ListTasks,
 )
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 
 
 @pytest.fixture
@@ -127,13 +128,13 @@ def test_failures_are_counted_in_steps_of_time(driver):
 def test_failures_are_counted_in_several_answers(driver, monkeypatch):
     driver.worker()
     failed(driver, "a 1", "b", "a 2")
-    monkeypatch.setattr(searches, "EXAMINED_MAX", 2)
+    monkeypatch.setattr(failure_queries, "EXAMINED_MAX", 2)
 
     answers = all_steps(driver, lambda cursor: ListFailures(cursor=cursor))
 
     found = [group for answer in answers for group in answer.groups]
     assert [(each.error, each.failures) for each in found] == [("a 2", 1), ("b", 1), ("a 1", 1)]
-    joined = searches.joined(found[0], found[2])
+    joined = failure_queries.joined(found[0], found[2])
     assert (joined.error, joined.failures, joined.steps[-1]) == ("a …", 2, 2)
     assert (joined.first_ms, joined.last_ms) == (found[2].first_ms, found[0].last_ms)
 
@@ -141,7 +142,8 @@ def test_failures_are_counted_in_several_answers(driver, monkeypatch):
 def test_a_step_searches_a_limited_number_of_bytes(driver, monkeypatch):
     driver.worker()
     failed(driver, "a", "a", payload=b"x" * 1_000)
-    monkeypatch.setattr(searches, "EXAMINED_MAX", 4)
+    monkeypatch.setattr(failure_queries, "EXAMINED_MAX", 4)
+    monkeypatch.setattr(task_queries, "EXAMINED_MAX", 4)
     wanted = TaskFilter(text="a")
 
     failures = all_steps(driver, lambda cursor: ListFailures(wanted, cursor))

@@ -1,50 +1,22 @@
-"""The commands that act on queues, and on many tasks at once.
+"""The commands that act on many tasks at once.
 
-Some commands may affect more tasks than one log entry can process. Such a command starts a
-background *operation* and is answered at once. The work is spread over the command's own log entry
-and the following entries. The gateway supplies the operation's id.
-
-The commands follow the conventions in `commands.py`.
+Such a command may affect more tasks than one log entry can process. It starts a background
+*operation* and is answered at once. The work is spread over the command's own log entry and the
+following entries. The gateway supplies the operation's id.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.descriptions import all_fields, summarized
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+)
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-
-
-class PauseChanged(NamedTuple):
-    """The queue is now paused or resumed. `is_duplicate` means that nothing had to change."""
-
-    queue: str
-    is_paused: bool
-    is_duplicate: bool
-
-
-@dataclass(frozen=True, slots=True)
-class PauseQueue(Command[PauseChanged | Refused]):
-    """Stop leasing a queue's tasks. Running tasks continue.
-
-    The queue need not have tasks yet.
-    """
-
-    op: ClassVar[str] = "pause_queue"
-    queue: str
-    namespace: str = DEFAULT_NAMESPACE
-
-
-@dataclass(frozen=True, slots=True)
-class ResumeQueue(Command[PauseChanged | Refused]):
-    """Resume a paused queue, so that workers get its tasks again."""
-
-    op: ClassVar[str] = "resume_queue"
-    queue: str
-    namespace: str = DEFAULT_NAMESPACE
 
 
 class Started(NamedTuple):
@@ -95,17 +67,9 @@ class ActOnTasks(Command[Started | Refused]):
     filter: TaskFilter  # The times in the filter are calendar time.
     namespace: str = DEFAULT_NAMESPACE
 
-
-class Removed(NamedTuple):
-    """The task was removed."""
-
-    task_id: str
-
-
-@dataclass(frozen=True, slots=True)
-class RemoveDead(Command[Removed | Refused]):
-    """Remove one dead letter permanently."""
-
-    op: ClassVar[str] = "remove_dead"
-    task_id: str
-    namespace: str = DEFAULT_NAMESPACE
+    def described(self) -> dict[str, Any]:
+        """The fields for `/cluster/log`, without the text that is searched for."""
+        wanted = summarized(self.filter._asdict())
+        if self.filter.text is not None:
+            wanted["text"] = f"{len(self.filter.text)} characters"
+        return all_fields(self) | {"action": self.action.value, "filter": wanted}

@@ -1,0 +1,72 @@
+"""Finds out from a command's annotations which of its fields the codec must convert, and how.
+
+A record in a command needs a class method `of_plain`, which builds it from its unpacked values. It
+is packed as a tuple, or as its property `plain` if it has one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import fields
+from enum import Enum
+from operator import attrgetter
+from types import NoneType
+from typing import Any, get_args, get_origin, get_type_hints
+
+from quorate.cluster.state_machine.new_task import NewTask
+
+NEW_TASKS: Any = tuple[NewTask, ...]  # The annotation for which the codec has its own conversion.
+
+Convert = Callable[[Any], Any]
+Conversions = list[tuple[int, Convert]]  # The position of each field that needs a conversion.
+
+
+def for_packing(command: Any, special: Mapping[Any, Convert]) -> Conversions:
+    """The conversions of a command class to plain values. *special* has some, by annotation."""
+    return _conversions(command, special, _to_plain)
+
+
+def for_unpacking(command: Any, special: Mapping[Any, Convert]) -> Conversions:
+    """The inverse of `for_packing`.
+
+    Raises:
+        TypeError: a field has a type that cannot be built from plain values.
+    """
+    return _conversions(command, special, _from_plain)
+
+
+def _to_plain(of: type) -> Convert | None:
+    return attrgetter("plain") if hasattr(of, "plain") else None
+
+
+def _from_plain(of: Any) -> Convert | None:
+    if of in (str, int, bool, bytes):
+        return None
+    convert: Convert | None = of if issubclass(of, Enum) else getattr(of, "of_plain", None)
+    if convert is None:
+        raise TypeError(f"a command cannot contain {of.__name__}, which has no `of_plain`")
+    return convert
+
+
+def _conversions(
+    command: Any, special: Mapping[Any, Convert], of_class: Callable[[Any], Convert | None]
+) -> Conversions:
+    def find(annotation: Any) -> Convert | None:
+        origin, inner = get_origin(annotation), get_args(annotation)
+        if convert := special.get(annotation) or special.get(origin):
+            return convert
+        if origin is None:
+            return of_class(annotation)
+        if origin is tuple and inner[1:] == (...,):
+            each = find(inner[0])
+            return None if each is None else lambda values: tuple(map(each, values))
+        if inner[1:] == (NoneType,):
+            some = find(inner[0])
+            return None if some is None else lambda value: None if value is None else some(value)
+        if origin is not tuple or any(map(find, inner)):
+            raise TypeError(f"a command cannot contain {annotation}")
+        return None
+
+    annotations = get_type_hints(command)
+    found = enumerate(find(annotations[field.name]) for field in fields(command))
+    return [(position, convert) for position, convert in found if convert is not None]

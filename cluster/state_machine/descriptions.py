@@ -1,0 +1,50 @@
+"""Describes commands for `/cluster/log`, without the content of payloads and `meta`."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import Any
+
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask, Policy
+
+STRING_CHARACTERS_MAX = 200  # Longer strings are truncated.
+
+
+def all_fields(command: Command[Any]) -> dict[str, Any]:
+    """The description of a command whose fields are all fit to be shown."""
+    return summarized({field.name: getattr(command, field.name) for field in fields(command)})
+
+
+def task_fields(task: NewTask) -> dict[str, Any]:
+    """The payload's size and the options of a new task, on one level."""
+    values = task._asdict()
+    kind = values.pop("kind")._asdict()
+    del kind["left_out"]  # This field is a bit mask, which people cannot read.
+    del kind["submitted"]  # It only serves to recognize a repeated submission.
+    for name in ("limits", "holds_key"):
+        if not kind[name]:
+            del kind[name]
+    extras = values.pop("extras") or NO_EXTRAS
+    idempotency = values.pop("idempotency")
+    if idempotency is not None:
+        values["idempotency_key"] = idempotency.key
+    return summarized({**values, **kind, **extras._asdict()})
+
+
+def summarized(values: dict[str, Any]) -> dict[str, Any]:
+    """*values* without those that are None, with the size of bytes and the keys of `meta`."""
+    shown = {name: _shown(value) for name, value in values.items() if value is not None}
+    if "meta" in shown:
+        shown["meta"] = [key for key, _ in values["meta"]]
+    return shown
+
+
+def _shown(value: Any) -> Any:
+    if isinstance(value, bytes):
+        return f"{len(value)} bytes"
+    if isinstance(value, str) and len(value) > STRING_CHARACTERS_MAX:
+        return f"{value[:STRING_CHARACTERS_MAX]}… {len(value)} characters"
+    if isinstance(value, Policy):
+        return value._asdict() | {"backoff": value.backoff._asdict()}
+    return [_shown(each) for each in value] if isinstance(value, tuple) else value

@@ -1,0 +1,30 @@
+"""Imports every module that declares a command or a query, which completes the registry."""
+# ruff: noqa: F401 - importing a module makes its declarations.
+
+import quorate.cluster.state_machine.calendar
+import quorate.cluster.state_machine.event_queries
+import quorate.cluster.state_machine.flow_control.changes
+import quorate.cluster.state_machine.flow_control.queries
+import quorate.cluster.state_machine.general_commands
+import quorate.cluster.state_machine.operations.bulk_operations
+import quorate.cluster.state_machine.operations.queries
+import quorate.cluster.state_machine.schedules.changes
+import quorate.cluster.state_machine.schedules.due_moments
+import quorate.cluster.state_machine.schedules.queries
+import quorate.cluster.state_machine.scheduling.paused_queues
+import quorate.cluster.state_machine.scheduling.queries
+import quorate.cluster.state_machine.scheduling.workers
+import quorate.cluster.state_machine.searches.failures
+import quorate.cluster.state_machine.searches.queries
+import quorate.cluster.state_machine.tasks.cancel_and_retry
+import quorate.cluster.state_machine.tasks.outcomes
+import quorate.cluster.state_machine.tasks.queries
+import quorate.cluster.state_machine.tasks.submissions
+import quorate.cluster.state_machine.versions
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.registry import REGISTRY
+
+REGISTRY.close(Command, Query)
+COMMANDS = REGISTRY.commands
+QUERIES = REGISTRY.queries

@@ -1,0 +1,59 @@
+"""The query for an operation's progress, and its answer."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    no_queue,
+)
+from quorate.cluster.state_machine.state import State
+
+
+class OperationView(NamedTuple):
+    """An operation's progress.
+
+    `done` may never reach `total`, because a task that was counted at the start can change its
+    status before the operation gets to it.
+    """
+
+    id: str
+    kind: OperationKind
+    queue: str | None
+    type: str | None
+    done: int
+    total: int
+    is_finished: bool
+
+
+@dataclass(frozen=True, slots=True)
+class GetOperation(Query[OperationView | None]):
+    """One operation; None if it never existed or finished long ago."""
+
+    operation_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetOperation, scope=no_queue, hides=Hides.ANSWER)
+def get_operation(state: State, query: GetOperation) -> OperationView | None:
+    """The operation, if it exists."""
+    operation = state.of(Operations).find(query.namespace, query.operation_id)
+    return None if operation is None else _operation(operation)
+
+
+def _operation(operation: Operation) -> OperationView:
+    return OperationView(
+        id=operation.id,
+        kind=operation.kind,
+        queue=operation.queue,
+        type=operation.type,
+        done=operation.done,
+        total=operation.total,
+        is_finished=operation.finished_ms is not None,
+    )

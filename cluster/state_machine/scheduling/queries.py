@@ -1,0 +1,228 @@
+"""Queries about workers and queues, and their answers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.model import (
+    PLACES_PER_MS,
+    Lease,
+    Task,
+    TaskStatus,
+    Worker,
+    WorkerStatus,
+)
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.paging import page_of
+from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    no_queue,
+    of_queue,
+    of_worker,
+)
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases
+
+_TYPES_A_LOOK = 50  # Listing this many types of a worker costs about as much as one lease.
+
+
+class RunningTask(NamedTuple):
+    """A task that a worker runs."""
+
+    id: str
+    type: str
+    started_at_ms: int | None
+
+
+class WorkerView(NamedTuple):
+    """A worker's session as it was when the query was answered."""
+
+    id: str
+    name: str
+    status: WorkerStatus
+    queues: tuple[str, ...]
+    tags: tuple[str, ...]
+    types: tuple[str, ...]
+    slots: int
+    running: tuple[RunningTask, ...]  # The worker's tasks, in the order in which they were leased.
+    tasks_processed: int
+    started_at_ms: int
+    last_heartbeat_ms: int
+    node: str
+    epoch: int  # The sequence number of the worker's latest `Offer`.
+    blocked_slots: int
+    code_version: str | None
+    attempts_failed: int
+    leased_ahead: int = 0  # How many prefetched tasks are waiting in the worker for a slot.
+    has_child_processes: bool = False
+
+    @property
+    def current_tasks(self) -> tuple[str, ...]:
+        """The ids of the tasks that the worker is running."""
+        return tuple([task.id for task in self.running])
+
+
+class WorkerPage(NamedTuple):
+    """Workers, oldest first, and the cursor of the next page."""
+
+    workers: tuple[WorkerView, ...]
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class GetWorker(Query[WorkerView | None]):
+    """One worker; None if it does not exist."""
+
+    worker_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetWorker, scope=no_queue, hides=Hides.ANSWER)
+def get_worker(state: State, query: GetWorker) -> WorkerView | None:
+    """The worker, if it exists."""
+    worker = state.space(query.namespace).workers.get(query.worker_id)
+    return None if worker is None else _worker(state, worker)
+
+
+@dataclass(frozen=True, slots=True)
+class ListWorkers(Query[WorkerPage]):
+    """All workers, oldest first. Recently lost workers are included."""
+
+    limit: int = 1_000
+    cursor: int | None = None  # The `next` cursor of the previous page.
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
+
+
+@answers(ListWorkers, scope=no_queue, hides=Hides.RECORDS | Hides.CURSORS)
+def list_workers(state: State, query: ListWorkers) -> WorkerPage:
+    """A page of the workers. Its cursor is the number of the last worker."""
+    workers, following = page_of(
+        state.space(query.namespace).roster.after(query.cursor or 0),
+        query.limit,
+        key=lambda worker: worker.number,
+        is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
+        # The page lists the worker's tasks and types.
+        work=lambda worker: len(worker.leases) + len(worker.types) // _TYPES_A_LOOK,
+    )
+    return WorkerPage(tuple([_worker(state, worker) for worker in workers]), following)
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerLeases(Query[tuple[Lease, ...]]):
+    """The current leases of a worker, in the order in which they were granted."""
+
+    worker_id: str
+    # Include only the leases whose token is greater than this. Older leases are not scanned.
+    above: int = 0
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(WorkerLeases, scope=of_worker, hides=Hides.NOTHING)
+def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
+    """The leases of a worker; none if it does not exist."""
+    worker = state.space(query.namespace).workers.get(query.worker_id)
+    return () if worker is None else leases.held_by(state, worker, above=query.above)
+
+
+class QueueView(NamedTuple):
+    """A queue as it was when the query was answered."""
+
+    name: str
+    is_paused: bool
+    by_status: tuple[tuple[TaskStatus, int], ...]  # All statuses, in the order of the enumeration.
+    pending_since_ms: int | None  # Cluster time at which its oldest pending task became pending.
+    settings: QueueSettings = NO_SETTINGS
+
+
+class QueuePage(NamedTuple):
+    """A page of queues, sorted by name, and the cursor of the next page."""
+
+    queues: tuple[QueueView, ...]
+    next: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class GetQueue(Query[QueueView | None]):
+    """One queue; None if it has no tasks, has no settings and is not paused."""
+
+    queue: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetQueue, scope=of_queue, hides=Hides.NOTHING)
+def get_queue(state: State, query: GetQueue) -> QueueView | None:
+    """The queue, if it exists."""
+    queue = state.space(query.namespace).queues.by_name.get(query.queue)
+    return None if queue is None else _queue(queue)
+
+
+@dataclass(frozen=True, slots=True)
+class ListQueues(Query[QueuePage]):
+    """The queues that have tasks or settings, or are paused."""
+
+    limit: int = 50
+    cursor: str | None = None  # The `next` cursor of the previous page.
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
+
+
+@answers(ListQueues, scope=no_queue, hides=Hides.RECORDS | Hides.CURSORS)
+def list_queues(state: State, query: ListQueues) -> QueuePage:
+    """A page of the queues. Its cursor is the name of the last queue."""
+    queues, following = page_of(
+        state.space(query.namespace).queues.after(query.cursor or ""),
+        query.limit,
+        key=lambda queue: queue.name,
+        is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
+    )
+    return QueuePage(tuple(map(_queue, queues)), following)
+
+
+def _running(state: State, task: Task) -> RunningTask:
+    run = task.run
+    assert run is not None, "a leased task must have a Run record"
+    return RunningTask(task.id, task.kind.type, calendar.date_ms(state, run.started_at_ms))
+
+
+def _worker(state: State, worker: Worker) -> WorkerView:
+    tasks = state.space(worker.namespace).tasks
+    running = list(islice(worker.leases.values(), worker.slots))
+    return WorkerView(
+        id=worker.id,
+        name=worker.name,
+        status=worker.status,
+        queues=worker.queues,
+        tags=worker.tags,
+        types=worker.types,
+        slots=worker.slots,
+        running=tuple([_running(state, tasks[task_id]) for task_id in running]),
+        tasks_processed=worker.tasks_processed,
+        started_at_ms=calendar.date_ms(state, worker.started_at_ms),
+        last_heartbeat_ms=calendar.date_ms(state, worker.last_heartbeat_ms),
+        node=worker.node,
+        epoch=worker.epoch,
+        blocked_slots=worker.blocked_slots,
+        code_version=worker.code_version,
+        attempts_failed=worker.attempts_failed,
+        leased_ahead=len(worker.leases) - len(running),
+        has_child_processes=worker.has_child_processes,
+    )
+
+
+def _queue(queue: Queue) -> QueueView:
+    place = queue.oldest_place()
+    return QueueView(
+        name=queue.name,
+        is_paused=queue.is_paused,
+        by_status=tuple(queue.by_status.items()),
+        pending_since_ms=None if place is None else place // PLACES_PER_MS,
+        settings=queue.settings,
+    )

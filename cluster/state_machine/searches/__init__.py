@@ -1,0 +1,1 @@
+"""Finding tasks, and showing them with the reason why they wait."""

@@ -1,0 +1,240 @@
+"""Queries that find tasks, and their answers.
+
+Each query examines a limited number of tasks, so that it takes only a few milliseconds. To get the
+rest, the caller continues from the cursor in the answer.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.model import RaisedException, Run, Task, TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, Kind
+from quorate.cluster.state_machine.operations import filtered_actions
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.paging import page_of
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    Scope,
+    UsesQueue,
+    no_queue,
+    of_queue,
+)
+from quorate.cluster.state_machine.searches.waiting import waiting
+from quorate.cluster.state_machine.state import State
+
+_NO_RUN = Run()  # The default values for a task that has no `Run` record.
+
+
+class TaskView(NamedTuple):
+    """A task as it was when the query was answered. Times are calendar time in milliseconds."""
+
+    id: str
+    type: str
+    payload: bytes
+    content_type: str
+    queue: str
+    priority: int
+    kind: Kind  # This record and the next have all options of the task.
+    extras: Extras | None
+    meta: tuple[tuple[str, str], ...]  # The task's own metadata, or else that of its type.
+    traceparent: str | None
+    submitted_by: str | None
+    status: TaskStatus
+    created_at_ms: int
+    run_at_ms: int | None
+    started_at_ms: int | None
+    finished_at_ms: int | None
+    retry_at_ms: int | None
+    attempts: int
+    deliveries: int
+    worker_id: str | None
+    lease_token: int | None
+    progress: bytes | None
+    progress_content_type: str | None
+    result: bytes | None
+    result_content_type: str | None
+    error: str | None
+    cancel_requested: bool
+    waiting_for: str | None  # Why a pending task is not leased yet: see `waiting.py`.
+    waiting_detail: str | None
+    exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
+    code_version: str | None = None  # The version of the code that ran the task last.
+    schedule: str | None = None  # The schedule that submitted the task.
+
+
+@dataclass(frozen=True, slots=True)
+class GetTask(Query[TaskView | None]):
+    """One task; None if it does not exist."""
+
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetTask, scope=no_queue, hides=Hides.ANSWER)
+def get_task(state: State, query: GetTask) -> TaskView | None:
+    """The task, if it exists."""
+    task = state.task(query.namespace, query.task_id)
+    return None if task is None else task_view(state, task)
+
+
+class TaskPage(NamedTuple):
+    """Tasks, newest first, and the cursor of the next page."""
+
+    tasks: tuple[TaskView, ...]
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ListTasks(Query[TaskPage]):
+    """The tasks that match, newest first."""
+
+    filter: TaskFilter = ANY_TASK
+    limit: int = 50
+    cursor: int | None = None  # The `next` cursor of the previous page.
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
+
+
+def _of_named_queue(query: ListTasks) -> Scope:
+    return () if query.filter.queue is None else (UsesQueue(query.filter.queue),)
+
+
+@answers(ListTasks, scope=_of_named_queue, hides=Hides.RECORDS)
+def list_tasks(state: State, query: ListTasks) -> TaskPage:
+    """A page of the tasks that match.
+
+    The cursor is a task number. The next page contains the tasks with lower numbers.
+    """
+    bound = state.newest_number + 1 if query.cursor is None else query.cursor
+    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
+    listing = state.space(query.namespace).listing
+    found: list[TaskView] = []
+    examined = 0
+    for look in listing.search(bound, wanted, query.sees):
+        if look.task is not None:
+            if len(found) >= query.limit:
+                return TaskPage(tuple(found), bound)
+            found.append(task_view(state, look.task))
+        bound = look.cursor
+        examined += look.examined + look.surcharge
+        if examined >= EXAMINED_MAX:
+            # Look ahead without the filters, which may take as long for one task as this step did.
+            is_more = next(listing.search(bound, TaskFilter()), None) is not None
+            return TaskPage(tuple(found), bound if is_more else None)
+    return TaskPage(tuple(found), None)
+
+
+class TaskCount(NamedTuple):
+    """How many of the examined tasks match, and the cursor to continue from."""
+
+    matching: int
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class CountTasks(Query[TaskCount]):
+    """The number of tasks that `ActOnTasks` would change."""
+
+    action: OperationKind
+    filter: TaskFilter
+    cursor: int | None = None  # The `next` cursor of the previous answer.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(CountTasks, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
+def count_tasks(state: State, query: CountTasks) -> TaskCount:
+    """The number of tasks that an action would change. The newest tasks are examined first."""
+    action = filtered_actions.ACTIONS[query.action]
+    bound = state.newest_number + 1 if query.cursor is None else query.cursor
+    wanted = query.filter.in_wall_time(state.calendar_offset_ms)
+    looks = state.space(query.namespace).listing.search(bound, wanted)
+    matching = examined = 0
+    for look in looks:
+        if look.task is not None and action.applies(look.task):
+            matching += 1
+        examined += look.examined + look.surcharge
+        if examined >= EXAMINED_MAX:
+            return TaskCount(matching, look.cursor)
+    return TaskCount(matching, None)
+
+
+class DeadPage(NamedTuple):
+    """Dead letters in the order in which they failed, and the cursor of the next page."""
+
+    tasks: tuple[TaskView, ...]
+    total: int  # How many dead letters match, on all pages together.
+    next: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ListDead(Query[DeadPage]):
+    """The dead letters that match every given filter."""
+
+    queue: str | None = None
+    type: str | None = None
+    limit: int = 50
+    cursor: int | None = None  # The `next` cursor of the previous page.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(ListDead, scope=of_queue, hides=Hides.CURSORS)
+def list_dead(state: State, query: ListDead) -> DeadPage:
+    """A page of the matching dead letters. Its cursor is the sort key of a task."""
+    dead = state.space(query.namespace).dead
+    wanted = TaskFilter(queue=query.queue, type=query.type)
+    tasks, following = page_of(
+        dead.after(query.cursor or 0),
+        query.limit,
+        key=lambda task: task.turn,
+        is_wanted=lambda task: bool(wanted.select((task,))),
+    )
+    total = dead.count(queue=query.queue, type_=query.type)
+    return DeadPage(tuple([task_view(state, task) for task in tasks]), total, following)
+
+
+def task_view(state: State, task: Task) -> TaskView:
+    """A copy of the task."""
+    kind = task.kind
+    extras = task.extras or NO_EXTRAS
+    run = task.run or _NO_RUN
+    reason, detail = waiting(state, task)
+    return TaskView(
+        id=task.id,
+        type=kind.type,
+        payload=payloads.read(task.payload),
+        content_type=kind.content_type,
+        queue=kind.queue,
+        priority=kind.priority,
+        kind=kind.plain,
+        extras=task.extras,
+        meta=extras.meta or kind.meta,
+        traceparent=extras.traceparent,
+        submitted_by=extras.submitted_by,
+        status=task.status,
+        created_at_ms=calendar.date_ms(state, task.created.wall_ms),
+        run_at_ms=calendar.run_date_ms(state, task),
+        started_at_ms=calendar.date_ms(state, run.started_at_ms),
+        finished_at_ms=calendar.date_ms(state, run.finished_at_ms),
+        retry_at_ms=calendar.date_ms(state, run.retry_at_ms),
+        attempts=run.attempts,
+        deliveries=run.deliveries,
+        worker_id=run.worker_id,
+        lease_token=run.lease_token,
+        progress=payloads.read(run.progress),
+        progress_content_type=run.progress_content_type,
+        result=payloads.read(run.result),
+        result_content_type=run.result_content_type,
+        error=run.error,
+        cancel_requested=run.cancel_requested,
+        waiting_for=reason,
+        waiting_detail=detail,
+        exceptions=run.exceptions,
+        code_version=run.code_version,
+        schedule=kind.schedule,
+    )

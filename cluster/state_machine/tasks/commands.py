@@ -1,0 +1,177 @@
+"""The commands that submit tasks, report on their runs and change them, and their replies."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import ClassVar, NamedTuple
+
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
+from quorate.cluster.state_machine.model import (
+    TaskStatus,
+)
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    UNKNOWN_CONTENT_TYPE,
+    NewTask,
+)
+
+
+class SubmittedTask(NamedTuple):
+    """The reply for one task: its id and whether it existed already."""
+
+    task_id: str
+    # None if the submission is a duplicate of a task that has since been removed.
+    status: TaskStatus | None
+    is_duplicate: bool
+
+
+class Submitted(NamedTuple):
+    """One reply per task, in the same order as the tasks in the command."""
+
+    tasks: tuple[SubmittedTask, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Submit(Command[Submitted | Refused]):
+    """Add all the tasks, or none.
+
+    A task is a duplicate if an earlier task had the same body and the same id or idempotency key. A
+    duplicate is not added, and the reply names the earlier task instead.
+    """
+
+    op: ClassVar[str] = "submit"
+    tasks: tuple[NewTask, ...]
+    # The patterns of the queues that the submitter may see; None: all queues. The tasks of other
+    # queues never count as earlier tasks.
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 4})
+
+
+@dataclass(frozen=True, slots=True)
+class SubmitEach(Command[tuple[SubmittedTask | Refused, ...]]):
+    """Add the tasks of several independent submissions. Each is accepted or refused separately."""
+
+    op: ClassVar[str] = "submit"
+    tasks: tuple[NewTask, ...]
+    visible: tuple[str, ...] | None = field(default=None, metadata={"since": 4})  # As in `Submit`.
+
+
+@dataclass(frozen=True, slots=True)
+class SetKeyRetention(Command[Noted]):
+    """Set how long idempotency keys are remembered, including the keys that are stored already.
+
+    The leader proposes its own setting. Since state machine version 4.
+    """
+
+    op: ClassVar[str] = "set_key_retention"
+    retention_ms: int
+
+
+class Accepted(NamedTuple):
+    """The command was accepted, either now or when the same command was sent before."""
+
+    task_id: str
+    status: TaskStatus
+    is_duplicate: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Complete(Command[Accepted | Refused]):
+    """Accept a result, unless a newer lease has superseded the token."""
+
+    op: ClassVar[str] = "complete"
+    task_id: str
+    lease_token: int
+    result: bytes
+    content_type: str = UNKNOWN_CONTENT_TYPE
+    namespace: str = DEFAULT_NAMESPACE
+
+
+class BatchCompleted(NamedTuple):
+    """The lease tokens of the results that were refused. All other results were accepted."""
+
+    refused: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CompleteBatch(Command[BatchCompleted]):
+    """Do the same as a `Complete` for each result. Since state machine version 3."""
+
+    op: ClassVar[str] = "complete_batch"
+    results: tuple[tuple[str, int, bytes], ...]  # Task id, lease token and result.
+    content_type: str = UNKNOWN_CONTENT_TYPE
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class Fail(Command[Accepted | Refused]):
+    """Count a failed attempt: retry after the backoff, or make the task a dead letter.
+
+    *started* is false if the handler could not start because the task is incompatible with the
+    worker's code. In that case no attempt is counted, and the task is retried for several minutes,
+    on another worker if possible.
+    """
+
+    op: ClassVar[str] = "fail"
+    task_id: str
+    lease_token: int
+    error: str
+    retry: bool = True
+    namespace: str = DEFAULT_NAMESPACE
+    started: bool = field(default=True, metadata={"since": 3})
+    # The description of the handler's exception.
+    exception: bytes | None = field(default=None, metadata={"since": 3})
+
+
+@dataclass(frozen=True, slots=True)
+class Release(Command[Accepted | Refused]):
+    """Return an unfinished task to its old queue position, without counting an attempt."""
+
+    op: ClassVar[str] = "release"
+    task_id: str
+    lease_token: int
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class Report(Command[Accepted | Refused]):
+    """Set a running task's progress."""
+
+    op: ClassVar[str] = "report"
+    task_id: str
+    lease_token: int
+    progress: bytes
+    content_type: str = UNKNOWN_CONTENT_TYPE
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class Cancel(Command[Accepted | Refused]):
+    """Cancel a waiting task immediately. If the task is running, ask its worker to stop it."""
+
+    op: ClassVar[str] = "cancel"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class Retry(Command[Accepted | Refused]):
+    """Return a failed, cancelled or expired task to its queue and reset its attempts."""
+
+    op: ClassVar[str] = "retry"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+class Removed(NamedTuple):
+    """The task was removed."""
+
+    task_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveDead(Command[Removed | Refused]):
+    """Remove one dead letter permanently."""
+
+    op: ClassVar[str] = "remove_dead"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE

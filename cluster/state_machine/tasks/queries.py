@@ -1,0 +1,125 @@
+"""Queries about the counts, durations and transitions of tasks, and their answers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import groupby
+from operator import attrgetter
+from typing import NamedTuple
+
+from quorate.cluster.state_machine import calendar, event_history
+from quorate.cluster.state_machine.event_history import Entry
+from quorate.cluster.state_machine.events import Event, Position
+from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.durations import DurationsRow
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    all_queues,
+    no_queue,
+    of_task,
+)
+from quorate.cluster.state_machine.state import State
+
+
+class Counts(NamedTuple):
+    """Task counts by status and in total, the active workers and their blocked slots."""
+
+    by_status: tuple[tuple[TaskStatus, int], ...]  # All statuses, in the order of the enumeration.
+    completed_ever: int
+    workers_active: int
+    submitted_ever: int
+    slots_blocked: int
+
+
+@dataclass(frozen=True, slots=True)
+class GetCounts(Query[Counts]):
+    """The counters of a namespace. They are kept up to date, so this needs no scan."""
+
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetCounts, scope=no_queue, hides=Hides.COUNTS)
+def count(state: State, query: GetCounts) -> Counts:
+    """The namespace's counters."""
+    tally = state.space(query.namespace).tally
+    groups = state.groups.by_profile.items()
+    return Counts(
+        by_status=tuple(tally.by_status.items()),
+        completed_ever=tally.completed_ever,
+        workers_active=tally.workers_active,
+        submitted_ever=tally.submitted_ever,
+        slots_blocked=sum(
+            group.blocked_slots for profile, group in groups if profile[0] == query.namespace
+        ),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ListDurations(Query[tuple[DurationsRow, ...]]):
+    """How long the tasks of each type waited and ran."""
+
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(ListDurations, scope=all_queues, hides=Hides.NOTHING)
+def list_durations(state: State, query: ListDurations) -> tuple[DurationsRow, ...]:
+    """The wait and run times of each task type, in the order in which the types first ran."""
+    return tuple(state.space(query.namespace).durations.rows())
+
+
+class TaskTimeline(NamedTuple):
+    """A task's transitions: the submission, and the newest of the later transitions."""
+
+    entries: tuple[Entry, ...]
+    dropped: int  # How many entries were dropped between `entries[0]` and `entries[1]`.
+    # The position of each entry's event; None if the event is no longer kept.
+    positions: tuple[Position | None, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GetTimeline(Query[TaskTimeline | None]):
+    """A task's transitions; None if the task does not exist."""
+
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetTimeline, scope=of_task, hides=Hides.NOTHING)
+def timeline(state: State, query: GetTimeline) -> TaskTimeline | None:
+    """The transitions of a task, if it exists."""
+    task = state.task(query.namespace, query.task_id)
+    if task is None:
+        return None
+    later = event_history.EMPTY if task.run is None else task.run.timeline
+    entries = (_submission(task), *event_history.entries(later))
+    return TaskTimeline(entries, event_history.dropped(later), _positions(state, task.id, entries))
+
+
+def _positions(
+    state: State, task_id: str, entries: tuple[Entry, ...]
+) -> tuple[Position | None, ...]:
+    """The position of each timeline entry's event; None if the event is no longer kept."""
+    found: list[Position | None] = []
+    for entry_index, group in groupby(reversed(entries), key=attrgetter("index")):
+        # Match from newest to oldest, because the oldest events of this log entry may already have
+        # been dropped.
+        events = reversed([*state.ring.of_entry(entry_index)])
+        own = (event for event in events if event.task_id == task_id)
+        found += [_position(own, entry.kind) for entry in group]
+    return tuple(reversed(found))
+
+
+def _position(events: Iterator[Event], kind: str) -> Position | None:
+    """The position of the next event in *events* that has this *kind*."""
+    return next((event.position for event in events if event.kind == kind), None)
+
+
+def _submission(task: Task) -> Entry:
+    """The first entry of the timeline, derived from the task's own fields."""
+    created = task.created
+    status = TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING
+    return Entry(created.index, created.term, created.cluster_ms, "submitted", status)
