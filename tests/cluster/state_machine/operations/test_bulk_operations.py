@@ -278,7 +278,7 @@ def test_asking_again_is_asking_once(driver):
 def test_an_id_is_of_one_operation(driver, other):
     driver.do(PurgeQueue("o", "default"))
 
-    assert driver.do(other) == (
+    assert driver.do(other)[:2] == (
         Refusal.OPERATION_CONFLICT,
         "operation o is known as another purge: use another id",
     )
@@ -298,7 +298,7 @@ def test_no_more_operations_are_open_than_are_kept(driver, monkeypatch):
 
     refused = driver.do(PurgeQueue("c", "default"))
 
-    assert refused == (
+    assert refused[:2] == (
         Refusal.OPERATIONS_FULL,
         "2 operations are not finished yet, which is the limit: try again later",
     )

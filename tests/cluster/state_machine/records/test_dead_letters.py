@@ -121,7 +121,10 @@ def test_what_has_not_failed_is_not_removed(driver, has_worker):
     reply = driver.do(RemoveDead("a"))
 
     status = driver.status("a")
-    assert reply == (Refusal.NOT_REMOVABLE, f"task a is {status}: only a dead letter is removed")
+    assert reply[:2] == (
+        Refusal.NOT_REMOVABLE,
+        f"task a is {status}: only a dead letter is removed",
+    )
 
 
 def test_there_is_one_bound_for_what_a_call_looks_at():

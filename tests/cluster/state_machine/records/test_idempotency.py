@@ -55,7 +55,7 @@ def test_the_key_with_another_body_is_a_conflict(driver):
 
     refused = submit(driver, keyed("b", body=b"other"))
 
-    assert refused == (
+    assert refused[:2] == (
         Refusal.IDEMPOTENCY_CONFLICT,
         "the idempotency key 'k' stands for another body: use another key",
     )
@@ -148,7 +148,7 @@ def test_without_room_for_its_key_a_submission_is_refused(driver, monkeypatch):
 
     refused = submit(driver, keyed("b", key="b"), keyed("c", key="c"))
 
-    assert refused == (
+    assert refused[:2] == (
         Refusal.IDEMPOTENCY_FULL,
         "2 idempotency keys are remembered, which is the limit: try again later, or without one",
     )

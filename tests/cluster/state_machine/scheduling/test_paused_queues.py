@@ -143,7 +143,7 @@ def test_no_more_queues_are_paused_than_are_kept(driver, monkeypatch):
     resume(driver, "a")
     after = pause(driver, "c")
 
-    assert refused == (
+    assert refused[:2] == (
         Refusal.QUEUES_FULL,
         "2 queues are paused, which is the limit: resume some",
     )

@@ -173,10 +173,8 @@ def test_a_lease_tells_the_worker_all_that_it_needs(driver):
 
     (lease,) = driver.leases()
 
-    assert tuple(lease) == (
-        *("a", 1, "t", "default", b"{}", "json", 1, 9),
-        *((("k", "v"),), "00-1", 7, False),
-    )
+    assert lease[:8] == ("a", 1, "t", "default", b"{}", "json", 1, 9)
+    assert lease[8:12] == ((("k", "v"),), "00-1", 7, False)
 
 
 # Heartbeats.

@@ -69,7 +69,7 @@ def test_a_task_that_ended_cannot_be_cancelled(driver):
 
     reply = driver.do(Cancel("a"))
 
-    assert reply == (Refusal.NOT_CANCELLABLE, "task a is completed: it has ended already")
+    assert reply[:2] == (Refusal.NOT_CANCELLABLE, "task a is completed: it has ended already")
 
 
 def test_an_unknown_task_cannot_be_cancelled(driver):

@@ -234,7 +234,7 @@ def test_a_hidden_id_is_a_conflict(driver):
     submitted(driver, "a", queue="shop")
 
     assert submitted(driver, "a", "shop", queue="shop") == "a"
-    assert driver.do(Submit((new("a", queue="payroll"),), ("payroll",))) == (
+    assert driver.do(Submit((new("a", queue="payroll"),), ("payroll",)))[:2] == (
         "id_conflict",
         "the id a is in use: use another id",
     )

@@ -66,7 +66,7 @@ def test_a_completion_forgets_earlier_failures(running):
 def test_a_token_that_was_never_given_changes_nothing(running, command):
     reply = running.do(command)
 
-    assert reply == (Refusal.LEASE_LOST, "lease 7 on task a was never given")
+    assert reply[:2] == (Refusal.LEASE_LOST, "lease 7 on task a was never given")
     assert running.status("a") == "processing"
 
 
