@@ -6,7 +6,6 @@ It serves the API from this node's replica. Until the replica is available, the 
 from __future__ import annotations
 
 import asyncio
-import functools
 import logging
 import re
 from collections.abc import Collection, Iterable
@@ -19,14 +18,14 @@ from quorate.cluster.replica import Replica
 from quorate.gateway.access.gate import Gate
 from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
-from quorate.gateway.api import docs_page
-from quorate.gateway.api.cluster_routes import STREAMS
-from quorate.gateway.api.dashboard import add_dashboard
-from quorate.gateway.api.reports import add_reports
-from quorate.gateway.api.route import Streamer
-from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.pages import docs
+from quorate.gateway.pages.catalogue import STREAMS
+from quorate.gateway.pages.dashboard import add_dashboard
+from quorate.gateway.pages.reports import add_reports
+from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.resource import StreamHandler
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import Handler, exchange
 from quorate.gateway.server.listener import EDGE, Answerer, Edge, problems_told
@@ -89,8 +88,8 @@ def create_app(
     for stream in STREAMS:
         app.router.add_get(stream.path, _streamed(stream.handler, stream.roles))
     app.router.add_get("/connect", _streamed(connect, ALL), allow_head=False)
-    app.router.add_get("/openapi.json", docs_page.description)
-    app.router.add_get("/docs", docs_page.docs)
+    app.router.add_get("/openapi.json", docs.description)
+    app.router.add_get("/docs", docs.html)
     add_reports(app, reports, state.gate)
     add_dashboard(app, lambda: _node_urls(state.service))
     app.on_cleanup.append(_close)
@@ -129,23 +128,20 @@ def _node_urls(service: Service | None) -> Iterable[str]:
     return filter(None, map(url_of, members))
 
 
-# Fixed path segments after `/tasks/`, such as `batch`. They must not be matched as task ids.
-_WORDS = "|".join(
-    {each.path[7:]: None for each in ROUTES if re.fullmatch(r"/tasks/\w+", each.path)}
-)
-
-
 def _without_words(path: str) -> str:
-    """Return *path* with an `{id}` pattern that does not match fixed segments such as `batch`.
+    """Return *path* with a pattern for its parameter that does not match fixed paths.
 
     Otherwise a 405 response for `/tasks/batch` would also list the methods of `/tasks/{id}` in its
     `Allow` header.
     """
-    return path.replace("/tasks/{id}", f"/tasks/{{id:(?!(?:{_WORDS})$)[^{{}}/]+}}")
+    prefix, _, rest = path.partition("{")
+    name, _, suffix = rest.partition("}")
+    ends = dict.fromkeys(each.path.removeprefix(prefix) for each in ROUTES)
+    words = "|".join(end for end in ends if re.fullmatch(r"[\w-]+", end))
+    return f"{prefix}{{{name}:(?!(?:{words})$)[^{{}}/]+}}{suffix}" if name and words else path
 
 
 def _bound(handler: Handler, roles: Roles) -> Answerer:
-    @functools.wraps(handler)
     async def answer(request: web.Request) -> web.StreamResponse:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
@@ -159,8 +155,7 @@ def _bound(handler: Handler, roles: Roles) -> Answerer:
     return answer
 
 
-def _streamed(handler: Streamer, roles: Roles) -> Answerer:
-    @functools.wraps(handler)
+def _streamed(handler: StreamHandler, roles: Roles) -> Answerer:
     async def answer(request: web.Request) -> web.StreamResponse:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:

@@ -1,50 +1,29 @@
 """Runs the calls that arrive on one WebSocket connection. It does not use the socket itself.
 
-A call runs the handler of the HTTP route with the same name.
+A call runs the handler of the route with the same name.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from itertools import groupby
 
-from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.access.roles import Role
-from quorate.gateway.api.routes import ROUTES
-from quorate.gateway.api.workers import complete_batch
 from quorate.gateway.resources import submit_groups
-from quorate.gateway.schema import bulk, problems, requests
+from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.schema import bulk, problems
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server.calls import (
-    CONTENT_BYTES_MAX,
-    Call,
-    FrameCall,
-    Operation,
-    Reply,
-    answer,
-)
+from quorate.gateway.server.calls import CONTENT_BYTES_MAX, FrameCall, answer
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
-from quorate.gateway.wire.frames import (
-    FRAME_BYTES_MAX,
-    Called,
-    Cancelled,
-    Told,
-)
+from quorate.gateway.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, Told
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
 from quorate.gateway.wire.send_buffer import Outbox
-
-_WORKERS = (Role.WORK,)
-OPERATIONS: Mapping[str, Operation] = {
-    route.name: Operation.of(route.method, route.path, route.handler, route.roles)
-    for route in ROUTES
-} | {"complete_batch": Operation(complete_batch, (), has_body=True, roles=_WORKERS)}
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.
@@ -73,8 +52,6 @@ class CallsInFlight:
         # The asyncio tasks that each handle a group of `submit` calls.
         self._groups: set[asyncio.Task[None]] = set()
         self.is_leaving = False  # If true, new calls are refused.
-        offer = Operation(self._take_offer, ("id",), has_body=True, roles=_WORKERS)
-        self._operations = {**OPERATIONS, "offer": offer}
 
     @property
     def tasks(self) -> set[asyncio.Task[None]]:
@@ -156,7 +133,7 @@ class CallsInFlight:
     async def _answer_group(self, calls: list[Called]) -> None:
         service = self._service
         started = service.now()
-        outcomes = await submit_groups.submit(service, calls, OPERATIONS["submit"].roles)
+        outcomes = await submit_groups.submit(service, calls, CALLS["submit"].roles)
         durations, seconds = service.measures.calls["submit"], service.now() - started
         task = asyncio.current_task(self._loop)
         self._groups.discard(task)
@@ -188,16 +165,16 @@ class CallsInFlight:
         service, outbox, number = self._service, self._outbox, called.number
         task = self._in_flight[number]
         started = service.now()
-        operation = self._operations.get(called.name)
+        route = CALLS.get(called.name)
         try:
-            if operation is None:
+            if route is None:
                 self._reply_problem(number, _unknown(called.name))
                 return
-            call = FrameCall(service, operation, called, is_large)
+            call = FrameCall(service, route, called, outbox, is_large)
             if self._caller is not None:
-                self._caller.check_roles(operation.roles)
+                self._caller.check_roles(route.roles)
             # This task has inherited the caller from the request that opened the connection.
-            reply = await answer(operation.handler, call)
+            reply = await answer(route.handler, call)
             if not outbox.is_writable:
                 await outbox.wait_writable()
             value = await written(reply.value, _MSGPACK)
@@ -217,23 +194,8 @@ class CallsInFlight:
             if self._in_flight.get(number) is task:
                 del self._in_flight[number]
             del task  # Avoid a reference cycle between a cancelled task and its traceback.
-            name = OTHER if operation is None else called.name
+            name = OTHER if route is None else called.name
             service.measures.calls[name].add(service.now() - started)
-
-    async def _take_offer(self, call: Call) -> Reply:
-        """Push tasks to a worker over this connection from now on.
-
-        This call is available only over the WebSocket.
-        """
-        worker_id = call.path_id("worker_unknown")
-        offering = await call.parse(lambda body: requests.offering(body.value))
-        service = self._service
-        await service.check_worker(worker_id)
-        index = await service.sessions.offer(
-            worker_id, offering, self._outbox, service.timeout_seconds
-        )
-        offered = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
-        return Reply(offered, headers={_INDEX: str(index)})
 
     def _reply_problem(self, number: int, problem: Problem) -> None:
         self._service.measures.problem(problem.code)

@@ -174,6 +174,21 @@ def test_no_imports_are_circular() -> None:
     tuple(TopologicalSorter(graph).static_order())  # CycleError names the modules of the cycle.
 
 
+@pytest.mark.parametrize("folder", ["gateway/schema/", "gateway/client/"])
+def test_the_mechanism_and_the_client_import_no_route(folder: str) -> None:
+    """The table of task options is the only part of the resources that the client may use."""
+    wrong = [
+        f"{module.path}:{line} imports {name}"
+        for module in source()
+        if module.path.startswith(folder)
+        for name, line in module.imports
+        if name.startswith(("gateway.resources.", "gateway.pages"))
+        and not is_within(name, "gateway.resources.task_options")
+    ]
+
+    assert not wrong
+
+
 def test_no_function_is_too_long() -> None:
     wrong = [
         f"{module.path}:{node.lineno} {node.name}"

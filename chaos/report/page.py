@@ -9,7 +9,7 @@ from quorate.chaos.report import sections
 from quorate.chaos.report.markup import Html, join, tag
 from quorate.chaos.report.record import Record
 from quorate.chaos.report.style import STYLE
-from quorate.gateway.api.reports import META, Summary
+from quorate.gateway.pages.reports import META, Summary
 
 # In the summary for the dashboard, a finding is truncated to this length. The report itself shows
 # the full text.

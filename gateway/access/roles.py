@@ -18,6 +18,11 @@ class Role(StrEnum):
 
 Roles = tuple[Role, ...]
 
+READ: Roles = (Role.READ,)
+SUBMIT: Roles = (Role.SUBMIT,)
+WORK: Roles = (Role.WORK,)
+OPERATE: Roles = (Role.OPERATE,)
+ADMIN: Roles = (Role.ADMIN,)
 ALL: Roles = tuple(Role)
 OPEN: Roles = ()  # For routes that need no token.
 

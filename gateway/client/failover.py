@@ -22,10 +22,10 @@ from quorate.gateway.client.connection import Answer, AnswerLost, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.pool import Connections
+from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import parse_urls, without_password
 from quorate.gateway.schema.preferences import preferring_wait
-from quorate.gateway.schema.retry_safety import READS, is_call_repeatable
 
 UNREACHED = 0
 UNAUTHORIZED = 401
@@ -287,7 +287,7 @@ class Caller:
         call.failures += 1
         call.may_have_happened |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
-        is_over = call.may_have_happened and not is_call_repeatable(call.name, call.body)
+        is_over = call.may_have_happened and not retry_safety_of(call.name).allows(call.body)
         if is_over or not await self._pause(call.failures, call.until):
             message = self._failure(url, value.get("detail", f"it answered with HTTP {status}"))
             if call.may_have_happened:

@@ -37,11 +37,11 @@ from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
+from quorate.gateway.delivery.leases import leases_fitting
 from quorate.gateway.delivery.notifier import Bell, Watching
 from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.requests import Wanted
-from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX, leases_fitting
+from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
@@ -56,6 +56,15 @@ _DRAWN_BITS = 15
 
 
 Given = Committed[tuple[Lease, ...]]
+
+
+class PollRequest(NamedTuple):
+    """A worker's long poll: how many tasks to lease, how long to wait, and the request's id."""
+
+    slots: int
+    wait_seconds: float
+    request_id: str | None
+    lease_tokens: tuple[int, ...] | None = None  # Leases that the worker holds, if it lists them.
 
 
 @dataclass(slots=True)
@@ -97,7 +106,7 @@ class Polls:
         self._cleanups = Cleanups()
 
     async def lease(
-        self, worker_id: str, wanted: Wanted, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+        self, worker_id: str, wanted: PollRequest, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
     ) -> Given:
         """Lease tasks to the worker.
 
@@ -127,7 +136,9 @@ class Polls:
         """Wait until the leases of abandoned polls are released, or the time for that is up."""
         await self._cleanups.close(timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
 
-    async def _in_turn(self, worker_id: str, wanted: Wanted, until: float, seconds: float) -> Given:
+    async def _in_turn(
+        self, worker_id: str, wanted: PollRequest, until: float, seconds: float
+    ) -> Given:
         # After a new offer, the leases of an abandoned poll could no longer be told from others.
         if not await self._cleanups.finished(worker_id, timeout_seconds=seconds):
             raise NoQuorum("the worker's previous lease request could not be closed in time")
@@ -234,7 +245,7 @@ class Polls:
         leases = tuple(lease for lease in answered.value if lease.token in known.tokens)
         return Committed(leases, answered.index, answered.term) if leases else None
 
-    async def _unseen(self, worker_id: str, wanted: Wanted, seconds: float) -> Given | None:
+    async def _unseen(self, worker_id: str, wanted: PollRequest, seconds: float) -> Given | None:
         """Return the leases that the worker has but did not list in its request, or None."""
         if wanted.lease_tokens is None:
             return None

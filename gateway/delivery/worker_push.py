@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
@@ -32,12 +32,10 @@ from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
+from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.delivery.notifier import Watching
-from quorate.gateway.schema import serializers
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.requests import Offering
-from quorate.gateway.schema.response_sizes import leases_fitting
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.send_buffer import Outbox
@@ -46,6 +44,16 @@ LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lea
 
 _ENDS_BY_ITSELF = frozenset({"retrying", "failed", "cancelled"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
+
+
+class Offering(NamedTuple):
+    """A worker's request for tasks over `/connect`, with its slot count and current leases."""
+
+    epoch: int
+    slots: int
+    # None means that the worker holds every lease that was sent on this connection.
+    lease_tokens: tuple[int, ...] | None
+    ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
 
 
 class Pushing:
@@ -157,7 +165,7 @@ class Pushing:
 
     async def _send_leases(self, leases: list[Lease]) -> None:
         for part in _parts(leases):
-            content = await written(serializers.leases(part), Format.MSGPACK)
+            content = await written([shown_lease(lease) for lease in part], Format.MSGPACK)
             await self._outbox.wait_writable()
             self._outbox.put(frames.packed_push("leased", content))
 

@@ -1,7 +1,7 @@
 """The proxy: a gateway without a replica, which forwards requests to the nodes.
 
 The proxy has no state. A node may fail after it has received a request. The request is then sent to
-another node only if repeating it is safe (`schema/retry_safety.py`). Otherwise the response says
+another node only if repeating it is safe (see its route's `retry`). Otherwise the response says
 that the outcome is unknown.
 
 `tunnel.py` forwards the messages of WebSockets.
@@ -19,15 +19,15 @@ from aiohttp import web
 from multidict import CIMultiDict
 from yarl import URL
 
-from quorate.gateway.api import reports
-from quorate.gateway.api.dashboard import add_dashboard
-from quorate.gateway.api.routes import route_name
 from quorate.gateway.client.connection import ClientSocket
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.send_once import send_once
+from quorate.gateway.pages import reports
+from quorate.gateway.pages.dashboard import add_dashboard
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
 from quorate.gateway.proxy.tunnel import is_upgrade, tunnel
 from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of
+from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX, bodies
@@ -167,7 +167,7 @@ class Proxy:
             if forwarded.method in _READS:
                 continue
             forwarded.unknown = _unknown(reason)
-            route = route_name(forwarded.method, request.path)
+            route = route_of(forwarded.method, request.path)
             if not is_request_repeatable(route, request.headers, forwarded.content):
                 raise forwarded.unknown
         if forwarded.unknown is not None and last is not None:

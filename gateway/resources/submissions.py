@@ -36,13 +36,13 @@ from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.resources.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE
 from quorate.gateway.schema import field_types, trace_context
+from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.field_types import Check, Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.problems import ERRORS_MAX, FieldError, Problem, invalid
 from quorate.gateway.wire.encoding import Format, canonical, encode, pack
 from quorate.gateway.wire.ids import new_id
 
-BATCH_TASKS_MAX = 1_000
 TASKS = Field(
     "tasks",
     field_types.list_of(

@@ -16,9 +16,9 @@ from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTa
 from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
-from quorate.gateway.api.tasks import GONE
 from quorate.gateway.resources import submissions
 from quorate.gateway.resources.task_options import ALL_OPTIONS_FROM
+from quorate.gateway.resources.task_responses import GONE
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.preferences import MINIMAL

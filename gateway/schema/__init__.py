@@ -1,1 +1,1 @@
-"""What requests and responses look like, and how invalid ones are reported."""
+"""The means to declare resources: fields, responses, routes, problems and OpenAPI."""

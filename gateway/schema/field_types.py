@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, overload
 
 from quorate.gateway.schema import timestamps
 from quorate.gateway.wire.ids import normalized
@@ -141,14 +141,18 @@ def thousandths(least: float, most: float) -> Check[int]:
     return Check(read, {"type": "number", "minimum": least, "maximum": most})
 
 
-def number(stored: int | None) -> int | float | None:
+@overload
+def number(stored: int) -> float: ...
+@overload
+def number(stored: None) -> None: ...
+def number(stored: int | None) -> float | None:
     """The inverse of `thousandths`: an integer if the number is whole, else a float."""
     if stored is None:
         return None
     return stored // 1000 if stored % 1000 == 0 else stored / 1000
 
 
-wait_seconds = thousandths(0, 1e12)  # `requests.py` caps the wait at one minute.
+wait_seconds = thousandths(0, 1e12)  # The routes cap the wait at one minute.
 
 
 def one_of(choices: Mapping[str, T]) -> Check[T]:

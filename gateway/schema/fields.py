@@ -123,6 +123,16 @@ class Shape:
             self._check_combinations(value, members)
         return members
 
+    def parse(self, value: object) -> Members:
+        """Read a whole body or query.
+
+        Raises:
+            Problem: 422, with every error.
+        """
+        members = self.read(value)
+        members.close()
+        return members
+
     def nested(self) -> Check[Members]:
         """The check for a field that contains this object."""
 

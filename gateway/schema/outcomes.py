@@ -1,17 +1,18 @@
-"""Turn the replica's refusals into problems, and build the headers with the log index and term."""
+"""Turn the outcomes of writes and reads into problems, replies, and headers with the log index."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeVar
 
 from quorate.cluster.errors import NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Refused
-from quorate.gateway.schema.problems import of_refusal
+from quorate.gateway.schema.problems import Problem, of_refusal
 from quorate.gateway.schema.queries import Reading
+from quorate.gateway.schema.responses import Reply, SuccessResponse
 
 R = TypeVar("R")
 A = TypeVar("A")
@@ -26,6 +27,22 @@ def accepted(committed: Committed[R | Refused]) -> Committed[R]:
     if isinstance(committed.reply, Refused):
         raise of_refusal(committed.reply, write_headers(committed))
     return committed  # type: ignore[return-value]  # The reply was checked above.
+
+
+def succeeded(committed: Committed[R]) -> Reply[SuccessResponse]:
+    """The response to a write that has nothing more to say."""
+    return Reply({"success": True}, headers=write_headers(committed))
+
+
+def known(record: A | None, noun: str, key: str, headers: Mapping[str, str]) -> A:
+    """Return the *record* that a read has found, such as the "task" with the id *key*.
+
+    Raises:
+        Problem: 404 with a code such as `task_unknown`, if there is none.
+    """
+    if record is None:
+        raise Problem(f"{noun}_unknown", f"there is no {noun} {key}", headers=headers)
+    return record
 
 
 @contextmanager

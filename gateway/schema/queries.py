@@ -1,30 +1,50 @@
-"""Query parameters: which ones each path accepts, and how they are read."""
+"""Query parameters that many routes have: how fresh a read must be, and which page it returns."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.flow_control.queries import ListLimits
-from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.schedules.queries import ListSchedules
-from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers
-from quorate.cluster.state_machine.searches.failures import ListFailures
-from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
-from quorate.gateway.schema import field_types, task_filters
+from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.requests import WAIT_SECONDS_MAX
-from quorate.gateway.schema.task_filters import PARAMETERS, QUEUE, TYPE, WITHOUT_STATUS
+
+T_co = TypeVar("T_co", covariant=True)
+C = TypeVar("C", bound=int | str)
 
 LIST_LIMIT = 50
 LIST_LIMIT_MAX = 1_000  # Higher values are capped, not refused.
-# Each list's cursors have their own prefix, so that cursors of other lists are refused.
-TASKS, WORKERS, DEAD, QUEUES, SCHEDULES, LIMITS = "t", "w", "d", "q", "s", "l"
+# The maximum time that a request may wait. Higher values are capped, not refused.
+WAIT_SECONDS_MAX = 60.0
 _CONSISTENCIES = {level.value: level for level in Consistency}
 _check_index = field_types.integer_text(field_types.integer(0, (1 << 63) - 1))
+
+
+@dataclass(frozen=True)
+class QueryParser(Generic[T_co]):
+    """The parameters of a route's query, and the function that turns them into its argument."""
+
+    shape: Shape
+    parse: Callable[[Mapping[str, object]], T_co]
+
+
+def query_shape(*fields: Field[Any], unserved: frozenset[str] = frozenset()) -> Shape:
+    """The shape of a query. It needs no name, because OpenAPI lists each parameter separately."""
+    return Shape("", *fields, what="the query", unserved=unserved)
+
+
+def query_of(convert: Callable[[Members], T_co], *fields: Field[Any]) -> QueryParser[T_co]:
+    """A query with these *fields*. The handler gets what *convert* makes of them."""
+    shape = query_shape(*fields)
+    return QueryParser(shape, lambda query: convert(shape.parse(query)))
+
+
+# The handler gets neither of these. The first refuses all parameters, and the second none.
+NO_QUERY: QueryParser[Any] = query_of(lambda _members: None)
+IGNORED_QUERY: QueryParser[Any] = QueryParser(query_shape(), lambda _query: None)
 
 
 class Reading(NamedTuple):
@@ -36,32 +56,6 @@ class Reading(NamedTuple):
 
 STALE = Reading(Consistency.STALE, 0)
 FRESH = Reading(Consistency.LINEARIZABLE, 0)
-
-
-def _check_number(list_: str) -> Check[int]:
-    pattern = rf"{list_}[0-9a-f]{{1,15}}"
-
-    def read(value: object) -> int:
-        if isinstance(value, str) and re.fullmatch(pattern, value):
-            return int(value[1:], 16)
-        raise field_types.refused(_NO_CURSOR)
-
-    return Check(read, {"type": "string", "pattern": f"^{pattern}$"})
-
-
-def _check_name(list_: str) -> Check[str]:
-    pattern = rf"{list_}[A-Za-z0-9][A-Za-z0-9._:-]{{0,127}}"
-
-    def read(value: object) -> str:
-        if isinstance(value, str) and re.fullmatch(pattern, value):
-            return value.removeprefix(list_)
-        raise field_types.refused(_NO_CURSOR)
-
-    return Check(read, {"type": "string", "pattern": f"^{pattern}$"})
-
-
-_NO_CURSOR = "must be the `next` value of an earlier page of this list"
-_NEXT = "The `next` value of the previous page."
 
 CONSISTENCY = Field(
     "consistency",
@@ -80,173 +74,67 @@ LIMIT = Field(
     field_types.integer_text(field_types.integer(1, (1 << 63) - 1)),
     f"Maximum number of items; values above {LIST_LIMIT_MAX:,} are capped.",
 )
-TASK_CURSOR = Field("cursor", _check_number(TASKS), _NEXT)
-WORKER_CURSOR = Field("cursor", _check_number(WORKERS), _NEXT)
-DEAD_CURSOR = Field("cursor", _check_number(DEAD), _NEXT)
-QUEUE_CURSOR = Field("cursor", _check_name(QUEUES), _NEXT)
-SCHEDULE_CURSOR = Field("cursor", _check_name(SCHEDULES), _NEXT)
-LIMIT_CURSOR = Field("cursor", _check_name(LIMITS), _NEXT)
-FROM_INDEX = Field(
-    "from",
-    field_types.integer_text(field_types.integer(1, (1 << 63) - 1)),
-    "Index of the first entry; if omitted, the newest entries are returned.",
-)
-BEFORE_INDEX = Field(
-    "before",
-    field_types.integer_text(field_types.integer(1, (1 << 63) - 1)),
-    "Return only entries before this index.",
-)
-WITH_EVENTS = Field(
-    "events",
-    field_types.one_of({"true": True, "false": False}),
-    "`true`: add the events that each entry caused.",
-    default="false",
-)
-WAIT = Field(
-    "wait",
-    field_types.decimal_text(field_types.wait_seconds),
-    f"Seconds to wait for the task to end; {WAIT_SECONDS_MAX:g} at most.",
-    default=0,
-)
-
-_FRESHNESS = (CONSISTENCY, MIN_INDEX)
+FRESHNESS = (CONSISTENCY, MIN_INDEX)
 
 
-def _query(name: str, *fields: Field[Any], unserved: frozenset[str] = frozenset()) -> Shape:
-    return Shape(name, *fields, what="the query", unserved=unserved)
+def reading_of(members: Members) -> Reading:
+    """How fresh a read must be, from a query that has the fields `FRESHNESS`."""
+    return Reading(members[CONSISTENCY], members.get(MIN_INDEX, 0))
 
 
-NOTHING = _query("NoQuery")
-READING = _query("Reading", *_FRESHNESS)
-TASK_READING = _query("TaskReading", WAIT, *_FRESHNESS)
-# `parent` is reserved by the public API; this version does not support it.
-LISTING = _query(
-    *("Listing", *PARAMETERS, LIMIT, TASK_CURSOR, *_FRESHNESS),
-    unserved=frozenset({"parent"}),
-)
-FAILURE_LISTING = _query("FailureListing", *WITHOUT_STATUS, LIMIT, *_FRESHNESS)
-ROSTER = _query("Roster", LIMIT, WORKER_CURSOR, *_FRESHNESS)
-QUEUE_LISTING = _query("QueueListing", LIMIT, QUEUE_CURSOR, *_FRESHNESS)
-SCHEDULE_LISTING = _query("ScheduleListing", LIMIT, SCHEDULE_CURSOR, *_FRESHNESS)
-LIMIT_LISTING = _query("LimitListing", LIMIT, LIMIT_CURSOR, *_FRESHNESS)
-LOG_PAGE = _query("LogPage", FROM_INDEX, BEFORE_INDEX, LIMIT, WITH_EVENTS)
-DEAD_LISTING = _query("DeadListing", QUEUE, TYPE, LIMIT, DEAD_CURSOR, *_FRESHNESS)
-
-
-class LogPage(NamedTuple):
-    """The requested part of the log; without `from_index`, its newest entries."""
-
-    from_index: int | None
-    before_index: int | None
-    limit: int
-    has_events: bool
-
-
-def log_page(query: Mapping[str, object]) -> LogPage:
-    """Parse the query parameters for reading the log: the range, and whether to include events."""
-    members = _read(LOG_PAGE, query)
-    return LogPage(
-        members.get(FROM_INDEX, None),
-        members.get(BEFORE_INDEX, None),
-        _limit(members),
-        members[WITH_EVENTS],
-    )
-
-
-def listing(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
-    """Parse the query parameters for listing tasks: filters, pagination and read consistency."""
-    members = LISTING.read(task_filters.parameters(query))
-    wanted = task_filters.filter_of(members)
-    members.close()
-    tasks = ListTasks(wanted, _limit(members), members.get(TASK_CURSOR, None))
-    return tasks, _reading(members)
-
-
-def failure_listing(query: Mapping[str, object]) -> tuple[ListFailures, int, Reading]:
-    """Parse the query parameters for listing failures: filters, `limit` and read consistency."""
-    members = FAILURE_LISTING.read(task_filters.parameters(query))
-    wanted = task_filters.filter_of(members)
-    members.close()
-    failures = ListFailures(wanted._replace(status=TaskStatus.FAILED))
-    return failures, _limit(members), _reading(members)
-
-
-def roster(query: Mapping[str, object]) -> tuple[ListWorkers, Reading]:
-    """Parse the query parameters for listing workers. The page size defaults to the maximum."""
-    members = _read(ROSTER, query)
-    limit = _limit(members, LIST_LIMIT_MAX)
-    return ListWorkers(limit=limit, cursor=members.get(WORKER_CURSOR, None)), _reading(members)
-
-
-def queue_listing(query: Mapping[str, object]) -> tuple[ListQueues, Reading]:
-    """Parse the query parameters for listing queues. The page size defaults to the maximum."""
-    members = _read(QUEUE_LISTING, query)
-    limit = _limit(members, LIST_LIMIT_MAX)
-    return ListQueues(limit=limit, cursor=members.get(QUEUE_CURSOR, None)), _reading(members)
-
-
-def schedule_listing(query: Mapping[str, object]) -> tuple[ListSchedules, Reading]:
-    """Parse the query parameters for listing schedules.
-
-    The page size defaults to the maximum.
-    """
-    members = _read(SCHEDULE_LISTING, query)
-    limit = _limit(members, LIST_LIMIT_MAX)
-    return ListSchedules(limit, members.get(SCHEDULE_CURSOR, None)), _reading(members)
-
-
-def limit_listing(query: Mapping[str, object]) -> tuple[ListLimits, Reading]:
-    """Parse the query parameters for listing limits. The page size defaults to the maximum."""
-    members = _read(LIMIT_LISTING, query)
-    limit = _limit(members, LIST_LIMIT_MAX)
-    return ListLimits(limit, members.get(LIMIT_CURSOR, None)), _reading(members)
-
-
-def dead_listing(query: Mapping[str, object]) -> tuple[ListDead, Reading]:
-    """Parse the query for listing dead letters: filters, pagination and read consistency."""
-    members = _read(DEAD_LISTING, query)
-    dead = ListDead(
-        queue=members.get(QUEUE, None),
-        type=members.get(TYPE, None),
-        limit=_limit(members),
-        cursor=members.get(DEAD_CURSOR, None),
-    )
-    return dead, _reading(members)
-
-
-def task_reading(query: Mapping[str, object]) -> tuple[float, Reading]:
-    """How long to wait for a task's end, in seconds, and how fresh the read must be."""
-    members = _read(TASK_READING, query)
-    return min(members[WAIT] / 1000, WAIT_SECONDS_MAX), _reading(members)
-
-
-def reading(query: Mapping[str, object]) -> Reading:
-    """Parse the read consistency parameters, and reject any other query parameter."""
-    return _reading(_read(READING, query))
-
-
-def nothing(query: Mapping[str, object]) -> None:
-    """Check that there are no query parameters."""
-    if query:
-        _read(NOTHING, query)
-
-
-def cursor_text(list_: str, cursor: int | str | None) -> str | None:
-    """Encode a pagination cursor. Clients must treat it as opaque, so its format can change."""
-    if cursor is None:
-        return None
-    return f"{list_}{cursor}" if isinstance(cursor, str) else f"{list_}{cursor:x}"
-
-
-def _read(shape: Shape, query: Mapping[str, object]) -> Members:
-    members = shape.read(query)
-    members.close()
-    return members
-
-
-def _limit(members: Members, default: int = LIST_LIMIT) -> int:
+def limit_of(members: Members, default: int = LIST_LIMIT) -> int:
+    """The size of a page, from a query that has the field `LIMIT`."""
     return min(members.get(LIMIT, default), LIST_LIMIT_MAX)
 
 
-def _reading(members: Members) -> Reading:
-    return Reading(members[CONSISTENCY], members.get(MIN_INDEX, 0))
+READING = query_of(reading_of, *FRESHNESS)
+
+
+class PageRequest(NamedTuple, Generic[C]):
+    """Which page of a list to read."""
+
+    limit: int
+    cursor: C | None
+    reading: Reading
+
+
+class Paging(Generic[C]):
+    """The parameters and cursors of one list.
+
+    Each list's cursors have their own prefix, so that cursors of other lists are refused. Clients
+    must treat cursors as opaque, so their format can change.
+    """
+
+    def __init__(self, prefix: str, pattern: str, convert: Callable[[str], C], limit: int) -> None:
+        def read(value: object) -> C:
+            if isinstance(value, str) and re.fullmatch(prefix + pattern, value):
+                return convert(value.removeprefix(prefix))
+            raise field_types.refused("must be the `next` value of an earlier page of this list")
+
+        check = Check(read, {"type": "string", "pattern": f"^{prefix}{pattern}$"})
+        self._prefix = prefix
+        self._limit = limit
+        self._cursor: Field[C] = Field("cursor", check, "The `next` value of the previous page.")
+        self.fields: tuple[Field[Any], ...] = (LIMIT, self._cursor, *FRESHNESS)
+        self.query: QueryParser[PageRequest[C]] = query_of(self.request_of, *self.fields)
+
+    def request_of(self, members: Members) -> PageRequest[C]:
+        """The page that a query asks for. The query has `fields`, and may have others."""
+        cursor = members.get(self._cursor, None)
+        return PageRequest(limit_of(members, self._limit), cursor, reading_of(members))
+
+    def written(self, cursor: C | None) -> str | None:
+        """The `next` of a response."""
+        if cursor is None:
+            return None
+        return self._prefix + (cursor if isinstance(cursor, str) else f"{cursor:x}")
+
+
+def paging_by_name(prefix: str) -> Paging[str]:
+    """A list that is sorted by name. The size of a page defaults to the maximum."""
+    return Paging(prefix, "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}", str, LIST_LIMIT_MAX)
+
+
+def paging_by_number(prefix: str, *, limit: int) -> Paging[int]:
+    """A list whose cursors are numbers. *limit* is the default size of a page."""
+    return Paging(prefix, "[0-9a-f]{1,15}", lambda digits: int(digits, 16), limit)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
-from typing import Any
+from typing import Any, overload
 
 Moment = datetime | date | str  # A time as callers give it; a string must be RFC 3339.
 Duration = float | timedelta  # A duration as callers give it; a number is in seconds.
@@ -46,6 +46,10 @@ def missing_part(written: str) -> str | None:
     return clock if _PATTERN.fullmatch(written) and parse(written) is None else None
 
 
+@overload
+def written(unix_ms: int) -> str: ...
+@overload
+def written(unix_ms: None) -> None: ...
 def written(unix_ms: int | None) -> str | None:
     """Format *unix_ms* as a UTC timestamp with milliseconds. Return None for None.
 

@@ -9,31 +9,33 @@ parameters in one map; the route determines which of them belong to path, query 
 
 from __future__ import annotations
 
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import lru_cache
-from typing import TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from aiohttp import web
 from msgspec import Struct
 
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.access.roles import Roles
 from quorate.gateway.schema.bulk import LINES, decode_bulk
+from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.preferences import preferred_wait
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
+from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.bodies import bodies
 from quorate.gateway.server.service import Service, limited_to
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
-from quorate.gateway.wire.frames import (
-    HEADERS,
-    Called,
-)
-from quorate.gateway.wire.ids import normalized
+from quorate.gateway.wire.frames import HEADERS, Called
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
+from quorate.gateway.wire.send_buffer import Outbox
+
+if TYPE_CHECKING:
+    from quorate.gateway.schema.resource import Route
 
 T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 # The size limit of each body except batches. Whitespace and escapes in JSON do not count.
 CONTENT_BYTES_MAX = 2 << 20
@@ -48,23 +50,32 @@ INLINE_TASKS_MAX = 250
 FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
 # The format of each object in a body, by the body's media type.
 _WRITTEN_IN = {LINES: Format.JSON} | {each.value: each for each in Format}
-_WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
 _MSGPACK = Format.MSGPACK
 
 
-class Reply(Struct, frozen=True):
-    """A handler's response. Its value is encoded in the client's format."""
-
-    value: object
-    status: int = 200
-    headers: Mapping[str, str] = {}
-
-
 class Body(Struct, frozen=True):
-    """A decoded body, and the format that it had."""
+    """A decoded body, the format that it had, and the call that brought it."""
 
     value: object
     written_in: Format
+    call: Call
+
+
+@dataclass(frozen=True, slots=True)
+class BodyParser(Generic[T_co]):
+    """The fields of a route's body, and the function that turns it into the handler's argument.
+
+    For a large body, *parse* runs on a thread, so it must not read the replicated state.
+    """
+
+    shape: Shape
+    parse: Callable[[Body], T_co]
+    # For a batch, the field with the list of tasks. A batch may be larger than other bodies, and
+    # may have one task per line.
+    many: str | None = None
+    is_slow: bool = False  # If true, even a small body is parsed on the thread.
+    # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
+    reads_empty: bool = False
 
 
 class Call(ABC):
@@ -87,50 +98,25 @@ class Call(ABC):
         """
 
     @abstractmethod
-    async def parse(
-        self,
-        parse: Callable[[Body], T],
-        *,
-        empty: object | None = None,
-        many: str | None = None,
-        is_slow: bool = False,
-    ) -> T:
-        """Decode the body and return the result of *parse* for it.
-
-        *empty* replaces an omitted body; None means that the body is required. *many* is given only
-        for batches, and names the field with the list of tasks. A batch may be larger than other
-        bodies, and may have one task per line. With *is_slow*, even a small body is parsed on the
-        thread.
+    async def parse(self, parser: BodyParser[T]) -> T:
+        """Decode the body, and return what *parser* makes of it.
 
         Raises:
-            Problem: 400, 408, 413 or 415 if the body cannot be read, or any error that *parse*
-                raises.
+            Problem: 400, 408, 413 or 415 if the body cannot be read, or any error of *parser*.
         """
 
-    def path_id(self, code: str) -> str:
-        """Return the `{id}` parameter of the path as a lower-case UUID.
 
-        Raises:
-            Problem: the id is not a UUID, so no object has it. The problem has the given *code*,
-                whose status must be 404.
-        """
-        written = self.path["id"]
-        if canonical := normalized(written):
-            return canonical
-        raise Problem(code, f"{written[:64]!r} is not a valid id: ids are UUIDs")
+Handler = Callable[[Call], Awaitable[Reply[Any]]]
 
 
-Handler = Callable[[Call], Awaitable[Reply]]
-
-
-def answer(handler: Handler, call: Call) -> Awaitable[Reply]:
+def answer(handler: Handler, call: Call) -> Awaitable[Reply[Any]]:
     """Run the handler, with the time limit from the client's `Prefer: wait` if there is one."""
     preferences = call.headers.get("prefer", "")
     seconds = preferred_wait(preferences) if "wait" in preferences.lower() else None
     return handler(call) if seconds is None else _answer_within(seconds, handler, call)
 
 
-async def _answer_within(seconds: float, handler: Handler, call: Call) -> Reply:
+async def _answer_within(seconds: float, handler: Handler, call: Call) -> Reply[Any]:
     with limited_to(seconds):
         return await handler(call)
 
@@ -156,26 +142,36 @@ class HttpCall(Call):
             raise invalid([FieldError(name[:64], "is given more than once") for name in doubled])
         return query
 
-    async def parse(
-        self,
-        parse: Callable[[Body], T],
-        *,
-        empty: object | None = None,
-        many: str | None = None,
-        is_slow: bool = False,
-    ) -> T:
-        if empty is not None and not self._request.can_read_body:
-            return parse(Body(empty, Format.JSON))  # Without a body, Content-Type does not matter.
+    async def parse(self, parser: BodyParser[T]) -> T:
+        parse, many = parser.parse, parser.many
+        may_be_omitted = parser.reads_empty or parser.shape.allows_empty
+        if may_be_omitted and not self._request.can_read_body:
+            return parse(Body({}, Format.JSON, self))  # Content-Type does not matter then.
         media = _media_of(self._request, is_bulk=many is not None)
         with bodies.reading(self._request) as reader:
             content = await reader.content()
             renewed_caller()  # A body can take minutes to arrive.
-            if not content and empty is not None:
-                return parse(Body(empty, _WRITTEN_IN[media]))
-            if len(content) > INLINE_BYTES_MAX or is_slow:
-                return await aside(_parsed, content, media, parse, many)
-            body = _body_of(content, media, many)
+            if not content and may_be_omitted:
+                return parse(Body({}, _WRITTEN_IN[media], self))
+            if len(content) > INLINE_BYTES_MAX or parser.is_slow:
+                return await aside(self._parsed, content, media, parser)
+            body = self._body_of(content, media, many)
             return await aside(parse, body) if _is_long(body, many) else parse(body)
+
+    def _parsed(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
+        body = self._body_of(content, media, parser.many)
+        try:
+            return parser.parse(body)
+        except Problem as problem:
+            free_gradually(body.value, problem)
+            raise
+
+    def _body_of(self, content: bytes, media: str, many: str | None) -> Body:
+        try:
+            value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
+        except Undecodable as error:
+            raise Problem("undecodable", str(error)) from None
+        return Body(value, _WRITTEN_IN[media], self)
 
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
@@ -188,23 +184,6 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
         content_type=str(accepted),
         headers=reply.headers,
     )
-
-
-def _parsed(content: bytes, media: str, parse: Callable[[Body], T], many: str | None) -> T:
-    body = _body_of(content, media, many)
-    try:
-        return parse(body)
-    except Problem as problem:
-        free_gradually(body.value, problem)
-        raise
-
-
-def _body_of(content: bytes, media: str, many: str | None) -> Body:
-    try:
-        value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
-    except Undecodable as error:
-        raise Problem("undecodable", str(error)) from None
-    return Body(value, _WRITTEN_IN[media])
 
 
 def _is_long(body: Body, many: str | None) -> bool:
@@ -289,73 +268,55 @@ def _media_of(request: web.Request, *, is_bulk: bool) -> str:
     )
 
 
-class Operation(Struct, frozen=True):
-    """The parts of a route that are needed to call its handler over a WebSocket."""
-
-    handler: Handler
-    path_names: tuple[str, ...]
-    has_body: bool
-    roles: Roles
-
-    @classmethod
-    def of(cls, method: str, path: str, handler: Handler, roles: Roles) -> Operation:
-        """Create the `Operation` for an HTTP route."""
-        return cls(handler, tuple(re.findall(r"{(\w+)}", path)), method in _WITH_BODY, roles)
-
-
 class FrameCall(Call):
     """A call that arrived as a frame."""
 
-    __slots__ = ("_body", "_is_large", "query")
+    __slots__ = ("_body", "_is_large", "outbox", "query")
 
     query: Mapping[str, object]
 
     def __init__(
-        self, service: Service, operation: Operation, called: Called, is_large: bool
+        self, service: Service, route: Route, called: Called, outbox: Outbox, is_large: bool
     ) -> None:
         """Separate the frame's parameters into path, query, body and headers.
+
+        *outbox* sends frames on the call's connection.
 
         Raises:
             Problem: 422 naming each path or query parameter that is missing or has a wrong type.
         """
-        members = called.members
-        count = len(called.extras) + (0 if operation.has_body else len(members))
+        members, has_body = called.members, route.body is not None
+        count = len(called.extras) + (0 if has_body else len(members))
         if count > PARAMETERS_MAX:
             said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
             raise invalid([FieldError("", said)])
         errors: list[FieldError] = []
         path, headers, query = {}, {}, {}
-        for name in operation.path_names:
+        for name in route.path_names:
             path[name] = _text(name, members.pop(name, None), errors)
         for name, value in called.extras.items():
             if name not in HEADERS:
                 query[name] = value
             elif type(value) is str:
                 headers[name] = value[:HEADER_CHARACTERS_MAX]
-        if not operation.has_body:
+        if not has_body:
             query.update(members)
             members = {}
         self.service = service
         self.path = path
         self.headers = headers
         self.query = _texts(query, errors) if query else query
+        self.outbox = outbox
         self._body = members
         self._is_large = is_large
         if errors:
             raise invalid(errors)
 
-    async def parse(
-        self,
-        parse: Callable[[Body], T],
-        *,
-        empty: object | None = None,
-        many: str | None = None,
-        is_slow: bool = False,
-    ) -> T:
-        body = Body(self._body or empty or {}, _MSGPACK)
-        if self._is_large or is_slow or _is_long(body, many):
-            return await aside(parse, body)
-        return parse(body)
+    async def parse(self, parser: BodyParser[T]) -> T:
+        body = Body(self._body, _MSGPACK, self)
+        if self._is_large or parser.is_slow or (parser.many and _is_long(body, parser.many)):
+            return await aside(parser.parse, body)
+        return parser.parse(body)
 
 
 def _texts(query: Mapping[str, object], errors: list[FieldError]) -> dict[str, str]:

@@ -12,7 +12,7 @@ import contextlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from operator import sub
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from quorate.cluster.histogram import Distribution
 from quorate.cluster.replica import Replica
@@ -22,8 +22,9 @@ from quorate.cluster.state_machine.scheduling.queries import ListQueues
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE
+from quorate.gateway.schema.responses import Count, Seconds, Time
 from quorate.gateway.server.member_views import MemberViews
-from quorate.gateway.server.queue_history import QueueHistory
+from quorate.gateway.server.queue_history import QueueHistory, ShownQueueHistory
 from quorate.gateway.wire.ids import wall_ms
 
 STEP_MS = 10_000
@@ -53,6 +54,30 @@ class Mark(NamedTuple):
     time_ms: int
     kind: str  # leader_changed, quorum_lost, node_lost, node_back or node_started.
     node: str
+
+
+class _ShownSteps(TypedDict):
+    submitted: list[Count | None]
+    completed: list[Count | None]
+    failed: list[Count | None]
+    retrying: list[Count | None]
+    waiting: list[Count | None]
+    oldest_seconds: list[Seconds | None]
+
+
+class _ShownMark(TypedDict):
+    time: Time
+    kind: str
+    node: str
+
+
+class HistoryResponse(TypedDict):
+    leader_since: Time
+    until: Time
+    step_seconds: Count
+    steps: _ShownSteps
+    marks: list[_ShownMark]
+    queues: ShownQueueHistory
 
 
 class History:
@@ -103,7 +128,7 @@ class History:
         self._marks = deque([*earlier, *self._marks], maxlen=MARKS_MAX)
         self.queues.adopt(shown["queues"])
 
-    def shown(self) -> dict[str, object]:
+    def shown(self) -> HistoryResponse:
         """The history as the API describes it. Steps without data are null."""
         last = max(self._steps, default=self._marks[-1].time_ms // STEP_MS - 1)
         first = min(self._steps, default=last + 1)
@@ -114,8 +139,12 @@ class History:
             "until": timestamps.written((last + 1) * STEP_MS),
             "step_seconds": STEP_MS // 1000,
             "steps": {
-                name: [None if step is None else step[column] for step in steps]
-                for column, name in enumerate(Step._fields)
+                "submitted": [step and step.submitted for step in steps],
+                "completed": [step and step.completed for step in steps],
+                "failed": [step and step.failed for step in steps],
+                "retrying": [step and step.retrying for step in steps],
+                "waiting": [step and step.waiting for step in steps],
+                "oldest_seconds": [step and step.oldest_seconds for step in steps],
             },
             "marks": [
                 {"time": timestamps.written(mark.time_ms), "kind": mark.kind, "node": mark.node}

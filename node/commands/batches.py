@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from quorate.gateway.client.submissions import ALL_ARGUMENTS, Submission
-from quorate.gateway.resources.submissions import BATCH_TASKS_MAX
+from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.wire.encoding import Format, encode
 from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.output import as_json

@@ -8,7 +8,7 @@ import click
 
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
-from quorate.gateway.schema.flow_control import COUNT_MAX
+from quorate.gateway.resources.flow_control import COUNT_MAX
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import print_object, print_table

@@ -10,7 +10,7 @@ import click
 from quorate.cluster.state_machine.records.settings import WEIGHT_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
-from quorate.gateway.schema.flow_control import LENGTH_MAX
+from quorate.gateway.resources.flow_control import LENGTH_MAX
 from quorate.node.commands.calls import (
     ListGroup,
     confirm,

@@ -22,7 +22,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.resources.task_options import STORED
-from quorate.gateway.schema import serializers
+from quorate.gateway.resources.task_responses import shown_task
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.commands.batches import batches
 from quorate.node.commands.calls import number_of_tasks, with_client
@@ -136,6 +136,6 @@ async def _fate(client: Client, task: Task, patterns: Patterns) -> str:
 def _submission(machine: StateMachine, task: Task) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
-    shown = serializers.task(view) | {"argument": task.kind.argument}
+    shown = dict(shown_task(view)) | {"argument": task.kind.argument}
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
     return options | {"data": decode_stored(view.payload, view.content_type)}

@@ -15,8 +15,8 @@ import pytest_asyncio
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.client.connection import AnswerLost, Connection, Unreachable
+from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.problems import KINDS
 from quorate.gateway.websocket import LEAVE_SECONDS
 from quorate.gateway.websocket_calls import CALLS_MAX

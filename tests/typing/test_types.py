@@ -1,4 +1,4 @@
-"""What type checkers say about users' code: correct calls pass, wrong ones are reported."""
+"""What mypy says about users' code and about routes: right ones pass, wrong ones fail."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ROOT = HERE.parent.parent
 @pytest.fixture(scope="module")
 def errors() -> dict[str, set[tuple[int, str]]]:
     """The lines and codes of mypy's errors, by file."""
-    files = [HERE / "accepted.py", HERE / "rejected.py"]
+    files = [HERE / "accepted.py", HERE / "rejected.py", HERE / "rejected_routes.py"]
     read = subprocess.run(
         [sys.executable, "-m", "mypy", "--no-pretty", *files],
         cwd=ROOT,
@@ -41,15 +41,16 @@ def test_right_calls_pass_with_the_types_of_their_results(
     assert errors["accepted.py"] == set()
 
 
+@pytest.mark.parametrize(("file", "count_min"), [("rejected.py", 21), ("rejected_routes.py", 5)])
 def test_wrong_calls_are_refused_each_in_its_place(
-    errors: dict[str, set[tuple[int, str]]],
+    errors: dict[str, set[tuple[int, str]]], file: str, count_min: int
 ) -> None:
-    lines = (HERE / "rejected.py").read_text().splitlines()
+    lines = (HERE / file).read_text().splitlines()
     expected = {
         (number, match[1])
         for number, line in enumerate(lines, start=1)
         if (match := re.search(r"# E: ([a-z-]+)$", line))
     }
 
-    assert len(expected) > 20
-    assert errors["rejected.py"] == expected
+    assert len(expected) >= count_min
+    assert errors[file] == expected

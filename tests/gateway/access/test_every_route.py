@@ -11,10 +11,10 @@ import pytest
 
 from quorate.gateway.access.roles import Role, Roles, with_included
 from quorate.gateway.access.tokens import new_token
-from quorate.gateway.api.cluster_routes import STREAMS
-from quorate.gateway.api.routes import ROUTES
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.pages.catalogue import STREAMS
+from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.wire.ids import new_id
 from tests.gateway.access.conftest import Guarded, bearer
 

@@ -21,7 +21,7 @@ from quorate.gateway.delivery.type_options import StatedOptions
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import SlowDisk, cluster  # noqa: F401 - A fixture.
-from tests.gateway.api.calls import call
+from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica
 
 END_SECONDS = 10.0

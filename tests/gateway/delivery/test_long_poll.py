@@ -16,10 +16,9 @@ from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
-from quorate.gateway.delivery.long_poll import Polls
+from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Watching
 from quorate.gateway.schema.outcomes import accepted
-from quorate.gateway.schema.requests import Wanted
 from quorate.gateway.wire.ids import new_id
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -57,7 +56,7 @@ async def test_whenever_its_caller_hangs_up_a_task_is_not_lost(
     replica: Replica, polls: Polls, worker_id: str, queue: str, turns: int
 ) -> None:
     index = replica.status().applied_index
-    polling = asyncio.create_task(polls.lease(worker_id, Wanted(4, 60, None)))
+    polling = asyncio.create_task(polls.lease(worker_id, PollRequest(4, 60, None)))
     await begun(replica, index)
     task = task_in(queue)
     await replica.propose(Submit((task,)))  # The task is leased to the waiting poll.
@@ -83,7 +82,7 @@ async def test_a_poll_beats_the_offers_of_every_poll_before_it(
 ) -> None:
     counts = []
     for _ in range(3):
-        given = await polls.lease(worker_id, Wanted(1, 0, None))
+        given = await polls.lease(worker_id, PollRequest(1, 0, None))
         counts.append(len(given.reply))
         await replica.propose(Submit((task_in(queue),)))
 
@@ -99,7 +98,7 @@ async def test_what_one_answer_has_no_room_for_goes_back_at_once(
         task = NewTask.of(id_, "process", b"1" * 2_500, "application/json", queue=queue)
         await replica.propose(Submit((task,)))
 
-    given = await polls.lease(worker_id, Wanted(4, 0, None))
+    given = await polls.lease(worker_id, PollRequest(4, 0, None))
     await polls.close()
 
     left = (await replica.read(GetTask(ids[2]))).value
@@ -112,7 +111,7 @@ async def test_an_offer_of_another_node_ends_what_this_one_gives(
     replica: Replica, polls: Polls, worker_id: str, queue: str
 ) -> None:
     index = replica.status().applied_index
-    polling = asyncio.create_task(polls.lease(worker_id, Wanted(1, 60, None)))
+    polling = asyncio.create_task(polls.lease(worker_id, PollRequest(1, 60, None)))
     await begun(replica, index)
     elsewhere = Offer(worker_id, 1 << 60, 1, is_standing=False)
     await replica.propose(elsewhere)
@@ -129,10 +128,10 @@ async def test_a_turn_that_does_not_come_in_time_is_no_error(
     replica: Replica, polls: Polls, worker_id: str
 ) -> None:
     index = replica.status().applied_index
-    polling = asyncio.create_task(polls.lease(worker_id, Wanted(1, 60, None)))
+    polling = asyncio.create_task(polls.lease(worker_id, PollRequest(1, 60, None)))
     await begun(replica, index)
 
-    given = await polls.lease(worker_id, Wanted(1, 0.01, None))
+    given = await polls.lease(worker_id, PollRequest(1, 0.01, None))
 
     assert given.reply == ()
     assert given.index > index

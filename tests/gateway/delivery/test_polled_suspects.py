@@ -7,9 +7,8 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
-from quorate.gateway.delivery.long_poll import Polls
+from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Watching
-from quorate.gateway.schema.requests import Wanted
 from quorate.gateway.wire.ids import new_id
 from tests.ports import next_port
 
@@ -28,7 +27,7 @@ async def test_a_suspect_is_leased_to_a_request_without_a_wait(tmp_path):
         for _ in range(3):
             worker = Register(new_id(), "w", ("default",), (), (), 1, "node1")
             await replica.propose(worker)
-            given += (await polls.lease(worker.worker_id, Wanted(1, 0, None))).reply
+            given += (await polls.lease(worker.worker_id, PollRequest(1, 0, None))).reply
             while (await replica.read(GetTask(task.id))).value.status == "processing":
                 replica._leading._clock_base_ms += 60_000  # The worker's session expires.
                 await replica.propose(Tick())

@@ -15,12 +15,12 @@ import pytest
 from aiohttp import web
 from multidict import CIMultiDict, CIMultiDictProxy
 
-from quorate.gateway.api.routes import route_name
 from quorate.gateway.app import create_app
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.proxy import proxy
 from quorate.gateway.proxy.proxy import create_proxy
 from quorate.gateway.proxy.repeatable_requests import is_request_repeatable
+from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
@@ -630,13 +630,13 @@ async def test_only_what_cannot_happen_twice_is_repeated(
 ) -> None:
     headers = CIMultiDictProxy(CIMultiDict())
 
-    assert is_request_repeatable(route_name(method, path), headers, body) == is_safe
+    assert is_request_repeatable(route_of(method, path), headers, body) == is_safe
 
 
 async def test_a_key_in_the_header_makes_a_submission_repeatable() -> None:
     headers = CIMultiDictProxy(CIMultiDict({"idempotency-key": "mine"}))
 
-    assert is_request_repeatable("submit", headers, b'{"type": "a"}')
+    assert is_request_repeatable(route_of("POST", "/tasks"), headers, b'{"type": "a"}')
 
 
 @pytest.mark.parametrize(("patience_seconds", "status"), [(-1.0, 503), (60.0, 200)])

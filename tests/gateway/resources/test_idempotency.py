@@ -15,7 +15,7 @@ from quorate.gateway.resources import submissions
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.ids import new_id
-from tests.gateway.schema.test_requests import TASK, complaints
+from tests.gateway.resources.test_requests import TASK, complaints
 
 PLAIN = SubmitDefaults()
 

@@ -16,6 +16,7 @@ from quorate.gateway.resources.task_options import (
     given,
     returned,
 )
+from quorate.gateway.resources.task_responses import ReturnedOptions
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire.encoding import Format
 
@@ -118,3 +119,9 @@ def test_a_cached_submission_does_not_hide_an_error_in_an_unshared_option(valid,
 
     with pytest.raises(Problem):
         new_task(**invalid)
+
+
+def test_the_response_of_a_task_declares_the_returned_options():
+    returned = [name for name, option in OPTIONS.items() if option.is_returned]
+
+    assert sorted(ReturnedOptions.__annotations__) == sorted(returned)

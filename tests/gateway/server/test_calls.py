@@ -6,8 +6,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from quorate.gateway.access.roles import OPEN
-from quorate.gateway.server.calls import INLINE_TASKS_MAX, FrameCall, HttpCall, Operation
+from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.schema.fields import Shape
+from quorate.gateway.server.calls import INLINE_TASKS_MAX, BodyParser, FrameCall, HttpCall
 from quorate.gateway.wire.frames import Called
 
 COUNTS = pytest.mark.parametrize(
@@ -16,7 +17,8 @@ COUNTS = pytest.mark.parametrize(
 
 
 async def is_parsed_on_the_thread(call):
-    thread = await call.parse(lambda _body: threading.current_thread(), many="tasks")
+    parser = BodyParser(Shape("Batch"), lambda _body: threading.current_thread(), many="tasks")
+    thread = await call.parse(parser)
     return thread is not threading.current_thread()
 
 
@@ -36,7 +38,7 @@ async def test_only_a_long_batch_in_a_request_is_parsed_on_the_thread(count, exp
 
 @COUNTS
 async def test_only_a_long_batch_in_a_frame_is_parsed_on_the_thread(count, expected):
-    operation = Operation.of("POST", "/", is_parsed_on_the_thread, OPEN)
     called = Called(1, "batch", {"tasks": [{}] * count}, {})
+    call = FrameCall(None, CALLS["submit_batch"], called, None, False)
 
-    assert await is_parsed_on_the_thread(FrameCall(None, operation, called, False)) is expected
+    assert await is_parsed_on_the_thread(call) is expected

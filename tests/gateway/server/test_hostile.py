@@ -15,10 +15,10 @@ import pytest
 import pytest_asyncio
 from yarl import URL
 
-from quorate.gateway.api.route import Route
-from quorate.gateway.api.routes import ROUTES
+from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.fields import Field
 from quorate.gateway.schema.problems import ERRORS_MAX, KINDS
+from quorate.gateway.schema.resource import Route
 from quorate.gateway.server import bodies
 from quorate.gateway.wire.ids import new_id
 
@@ -226,8 +226,8 @@ async def test_no_route_fails_on_a_body_that_it_does_not_want(
     [
         (route, field)
         for route in ROUTES
-        if route.told.body
-        for field in route.told.body.fields
+        if route.body
+        for field in route.body.shape.fields
         if field.check.schema  # Fields without a schema accept any value.
     ],
     ids=lambda each: each.name,

@@ -10,7 +10,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from quorate.gateway.schema.worker_bodies import EXCEPTION, EXCEPTION_BYTES_MAX
+from quorate.gateway.resources.attempts import EXCEPTION, EXCEPTION_BYTES_MAX
 from quorate.node.worker import exceptions
 from quorate.node.worker.exceptions import describe
 

@@ -1,1 +1,0 @@
-"""The HTTP API: its routes, and the handlers of each resource."""

@@ -1,0 +1,31 @@
+"""Which calls the client may repeat if it does not know the outcome of the first one.
+
+The routes declare this. The client must not import them, so it has this copy, which a test compares
+with them. A call that is not listed here is never repeated.
+"""
+
+from __future__ import annotations
+
+from quorate.gateway.schema.retry_safety import RetrySafety
+
+READS = frozenset({
+    "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
+    "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
+    "schedules", "task", "task_events", "task_path", "tasks", "worker", "workers",
+})  # fmt: skip
+_ALWAYS = READS | {
+    "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
+    "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_queue",
+    "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
+}  # fmt: skip
+_IF_NAMED = ("cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "submit")
+_RETRY_SAFETY = {
+    **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),
+    **dict.fromkeys(_IF_NAMED, RetrySafety.IF_NAMED),
+    "submit_batch": RetrySafety.IF_ALL_NAMED,
+}
+
+
+def retry_safety_of(name: str) -> RetrySafety:
+    """The condition under which the call *name* is safe to retry."""
+    return _RETRY_SAFETY.get(name, RetrySafety.NEVER)

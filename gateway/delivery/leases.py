@@ -1,0 +1,78 @@
+"""Leased tasks as their worker gets them, by a long poll or by a push."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypedDict
+
+from quorate.cluster.state_machine.model import Lease
+from quorate.gateway.schema import timestamps, trace_context
+from quorate.gateway.schema.field_types import number
+from quorate.gateway.schema.response_sizes import (
+    AROUND_BYTES_MAX,
+    HEADER_BYTES_MAX,
+    fitting_count,
+    map_bytes_max,
+    text_bytes_max,
+)
+from quorate.gateway.schema.responses import Count, Id, LeaseToken, Seconds, Time, stored
+from quorate.gateway.wire.encoding import Stored
+
+
+class LeasedTask(TypedDict):
+    """What a worker needs to start a task, or to continue an earlier attempt."""
+
+    id: Id
+    lease_token: LeaseToken
+    attempt: Count
+    type: str
+    data: object
+    queue: str
+    priority: Count
+    timeout: Seconds | None
+    meta: dict[str, str]
+    traceparent: str | None
+    tracestate: str | None
+    cancel_requested: bool
+    progress: object
+    argument: str | None
+    failed_starts: Count
+    scheduled_for: Time | None
+    waited: Seconds | None
+
+
+def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
+    """Count how many *leases*, taken in order, fit into *bytes_max*. The first always counts."""
+    return fitting_count(map(_lease_bytes_max, leases), bytes_max)
+
+
+def shown_lease(given: Lease) -> LeasedTask:
+    parent, state = trace_context.parts(given.traceparent) if given.traceparent else (None, None)
+    return {
+        "id": given.task_id,
+        "lease_token": given.token,
+        "attempt": given.attempt,
+        "type": given.type,
+        "data": Stored(given.payload, given.content_type),
+        "queue": given.queue,
+        "priority": given.priority,
+        "timeout": number(given.timeout_ms),
+        "meta": dict(given.meta),
+        "traceparent": parent,
+        "tracestate": state,
+        "cancel_requested": given.cancel_requested,
+        "progress": stored(given.progress, given.progress_content_type),
+        "argument": given.argument,
+        "failed_starts": given.failed_starts,
+        "scheduled_for": timestamps.written(given.scheduled_for_ms),
+        "waited": number(given.waited_ms),
+    }
+
+
+def _lease_bytes_max(lease: Lease) -> int:
+    size = AROUND_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
+    if lease.meta:
+        size += map_bytes_max(lease.meta)
+    if lease.progress:
+        size += len(lease.progress)
+    return size + 2 * HEADER_BYTES_MAX

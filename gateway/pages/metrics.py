@@ -1,0 +1,204 @@
+"""`GET /metrics`: this node's metrics for Prometheus.
+
+Values are read at the time of the scrape and encoded on a thread. The number of series is limited,
+so clients cannot flood Prometheus by using many different queue or limit names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from math import isinf
+
+from aiohttp import web
+from prometheus_client import CollectorRegistry, ProcessCollector, exposition
+from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from quorate.cluster.histogram import Distribution
+from quorate.cluster.replication.status import ClusterStatus, Role, Usage
+from quorate.gateway.access.roles import READ
+from quorate.gateway.resources.catalogue import RESOURCES
+from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
+from quorate.gateway.schema.resource import ALL_QUEUES, stream
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import header_of
+from quorate.gateway.server.measurements import Measures
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.offload import aside
+
+
+@stream("/metrics", "text/plain", roles=READ, scope=ALL_QUEUES)
+async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
+    """Get this node's metrics for Prometheus."""
+    families = [
+        *_node_metrics(service),
+        *(await _state_metrics(service) if service.readiness.has_caught_up else ()),
+        *_gateway_metrics(service),
+    ]
+    encode, content_type = exposition.choose_encoder(header_of(request))
+    body = await aside(lambda: encode(_registry(families)))
+    return web.Response(body=body, headers={"Content-Type": content_type})
+
+
+def _registry(families: Iterable[Metric]) -> CollectorRegistry:
+    registry = CollectorRegistry(auto_describe=False)
+    registry.register(_Collected(families))
+    ProcessCollector(registry=registry)
+    return registry
+
+
+class _Collected(Collector):
+    """Metric families that the event loop has already collected."""
+
+    def __init__(self, families: Iterable[Metric]) -> None:
+        self._families = families
+
+    def describe(self) -> Iterable[Metric]:
+        return ()
+
+    def collect(self) -> Iterable[Metric]:
+        return self._families
+
+
+def _node_metrics(service: Service) -> Iterator[Metric]:
+    """Raft and the disk, as this node sees them."""
+    status, usage = service.replica.status(), service.replica.usage()
+    node = GaugeMetricFamily(
+        "quorate_node_info", "The node's id and version.", labels=["node_id", "version"]
+    )
+    node.add_metric([status.node_id, status.version], 1)
+    yield node
+    yield gauge("is_leader", "Whether this node is the leader.", status.role is Role.LEADER)
+    yield gauge("has_quorum", "Whether this node sees a leader with a quorum.", status.has_quorum)
+    yield gauge("term", "The current Raft term of this node.", status.term)
+    yield gauge("rules_version", "Version of the state machine's rules.", status.rules_version)
+    yield gauge(
+        "clock_error_seconds",
+        "Difference between this host's clock and the clocks of a majority of the nodes.",
+        status.clock_error_seconds,
+    )
+    yield gauge("commit_index", "Newest log index known to be committed.", status.commit_index)
+    yield gauge(
+        "applied_index", "Newest log index that this node has applied.", status.applied_index
+    )
+    yield gauge("log_first_index", "Index of the oldest log entry.", usage.log_first)
+    yield gauge("log_last_index", "Index of the newest log entry.", usage.log_last)
+    yield gauge("log_bytes", "Size of the log's files.", usage.log_bytes)
+    yield gauge("snapshot_bytes", "Size of the snapshot files.", usage.snapshot_bytes)
+    yield gauge("state_bytes", "Estimated memory used by the state.", usage.state_bytes)
+    if usage.state_bytes_max is not None:
+        yield gauge("state_max_bytes", "Memory quota of the state.", usage.state_bytes_max)
+        yield gauge("state_bytes_max", "Former name of state_max_bytes.", usage.state_bytes_max)
+    yield gauge(
+        "leader_silence_seconds",
+        "Time since this node last heard from its leader.",
+        status.staleness_seconds,
+    )
+    if service.backups is not None:
+        yield gauge("backup_age_seconds", "Age of the newest backup.", service.backups.age_seconds)
+        yield gauge(
+            "backup_interval_seconds",
+            "Intended time between two backups.",
+            service.backups.interval_seconds,
+        )
+    yield from _member_metrics(status)
+    yield from _disk_fault_metrics(status, usage)
+    yield _histogram(
+        "log_sync_duration_seconds",
+        "Duration of fdatasync on the log.",
+        service.replica.sync_seconds,
+    )
+
+
+def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
+    awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
+    yield gauge("awaited_members", "Members without which this node does not vote.", awaited)
+    yield gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
+    yield gauge(
+        "disk_too_slow",
+        "Whether this node is not ready because its disk is too slow.",
+        status.is_disk_too_slow,
+    )
+    yield counter(
+        "slow_disk_transfers",
+        "Leadership transfers that this node began because its disk was slower than a majority's.",
+        status.slow_disk_transfers,
+    )
+    yield counter("damaged_files", "Damaged files that this node has found.", usage.damaged_files)
+
+
+def _member_metrics(status: ClusterStatus) -> Iterator[Metric]:
+    reachable = {member.id: member.is_reachable for member in status.members}
+    matched = {member.id: member.match_index for member in status.members}
+    yield gauges(
+        "member_reachable", "Whether this node is connected to the member.", "member", reachable
+    )
+    yield gauges(
+        "member_match_index", "Newest log index that the member has stored.", "member", matched
+    )
+
+
+async def _state_metrics(service: Service) -> list[Metric]:
+    """The metrics of all resources, from the state that this node has applied.
+
+    Call this only after the node has caught up. While a restarted node replays its log, its
+    counters are lower than before the restart. Prometheus would treat that as a counter reset, and
+    count the replayed tasks a second time.
+    """
+    readers = [read for resource in RESOURCES for read in resource.metrics_readers]
+    return list(chain(*await turns.each(lambda read: read(service), readers)))
+
+
+def _gateway_metrics(service: Service) -> Iterator[Metric]:
+    """Events, requests and delays on this node since it started."""
+    measures = service.measures
+    yield counters("events", "Task and worker events by kind.", "kind", service.watching.told)
+    yield counter(
+        "tasks_evicted",
+        "Finished tasks that were removed before their retention was over, to free memory.",
+        service.watching.evictions.count,
+    )
+    yield gauge("event_readers", "Clients that are reading /events.", len(service.readers))
+    yield from _response_metrics(measures)
+    yield _histogram(
+        "commit_duration_seconds",
+        "Time from proposing a command on this node to its reply.",
+        measures.commit_seconds,
+    )
+    yield _histogram("loop_lag_seconds", "How late event loop timers fire.", measures.lag_seconds)
+
+
+def _response_metrics(measures: Measures) -> Iterator[Metric]:
+    requests = HistogramMetricFamily(
+        "quorate_http_request_duration_seconds",
+        "Duration of HTTP requests.",
+        labels=["method", "route", "status"],
+    )
+    for (method, route, status), seconds in measures.requests.items():
+        requests.add_metric([method, route, str(status)], _buckets(seconds), seconds.sum_seconds)
+    yield requests
+    calls = HistogramMetricFamily(
+        "quorate_call_duration_seconds",
+        "Duration of calls over /connect.",
+        labels=["operation"],
+    )
+    for name, seconds in measures.calls.items():
+        calls.add_metric([name], _buckets(seconds), seconds.sum_seconds)
+    yield calls
+    yield counters(
+        "problems",
+        "Error responses over HTTP and /connect, by problem code.",
+        "code",
+        measures.problems,
+    )
+
+
+def _histogram(name: str, says: str, measured: Distribution) -> Metric:
+    return HistogramMetricFamily(
+        f"quorate_{name}", says, buckets=_buckets(measured), sum_value=measured.sum_seconds
+    )
+
+
+def _buckets(measured: Distribution) -> list[tuple[str, float]]:
+    return [("+Inf" if isinf(bound) else str(bound), count) for bound, count in measured.up_to()]

@@ -1,0 +1,293 @@
+"""`/tasks/{id}/complete` and the like: what a worker reports about the attempt that it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import accumulate
+from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
+
+import msgpack
+from msgspec import Struct
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
+
+from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, SLOTS_MAX
+from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Complete,
+    CompleteBatch,
+    Fail,
+    Release,
+    Report,
+)
+from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
+from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM, UNSTARTED_RETRIED_FROM
+from quorate.cluster.state_machine.tasks.queries import ListDurations
+from quorate.gateway.access.roles import WORK
+from quorate.gateway.resources.submissions import bounded
+from quorate.gateway.resources.tasks import TASK_ID, task_after
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.schema.responses import Id, Reply, Status, stored
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import Format, encode
+
+resource = Resource("/tasks", key=TASK_ID)
+
+_LEASE_PROBLEMS = ("task_unknown", "lease_lost")
+
+check_token = field_types.integer(1, (1 << 63) - 1)
+
+LEASE_TOKEN = Field(
+    "lease_token", check_token, "Token of the lease under which the task ran.", is_required=True
+)
+RESULT = Field("result", field_types.anything, "The result; null if omitted; 1 MiB at most.")
+ERROR = Field("error", field_types.string, "Error message; 1 MiB at most.", is_required=True)
+RETRY = Field("retry", field_types.boolean, "Whether the task may be tried again.", default=True)
+PROGRESS = Field("progress", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
+COMPLETION = Shape("Completion", LEASE_TOKEN, RESULT)
+STARTED = Field(
+    "started",
+    field_types.boolean,
+    "`false` if the handler never started because the task is incompatible with this worker's "
+    "code. This does not count as an attempt. The task is retried for up to ten minutes, on "
+    "another worker if one has a free slot.",
+    default=True,
+)
+EXCEPTION_BYTES_MAX = 32 << 10
+EXCEPTION_TYPE = Field(
+    "type",
+    field_types.text(characters_max=255),
+    "Name of the exception's type, for example `billing.CardDeclined`.",
+)
+TRACEBACK = Field("traceback", field_types.string, "The traceback, as text of any form.")
+ATTRIBUTES = Field(
+    "attributes",
+    field_types.object_of(
+        field_types.text(characters_max=255), field_types.anything, entries_max=100
+    ),
+    "Further data about the exception, for example an error code.",
+)
+EXCEPTION = Field(
+    "exception",
+    Shape("Exception", EXCEPTION_TYPE, TRACEBACK, ATTRIBUTES, what="the exception").nested(),
+    "The exception that ended the attempt; 32 KiB at most. It is shown with the task.",
+)
+FAILURE = Shape("Failure", LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION)
+HAND_BACK = Shape("HandBack", LEASE_TOKEN)
+REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
+
+
+def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
+    """Validate a batch of task completions, and encode each result as msgpack."""
+    if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
+        given = f"{len(value)} items" if type(value) is list else field_types.shown(value)
+        raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
+    read_id, read_token, pack = field_types.uuid.read, check_token.read, msgpack.Packer().pack
+    items: list[tuple[str, int, bytes]] = []
+    for item in value:
+        if type(item) is not list or len(item) != 3:
+            given = field_types.shown(item)
+            said = f"must be a list of task id, lease token and result, not {given}"
+            raise field_types.Invalid((f"[{len(items)}]", said))
+        try:
+            items.append((read_id(item[0]), read_token(item[1]), pack(item[2])))
+        except field_types.Invalid as error:
+            raise field_types.Invalid((f"[{len(items)}]", error.errors[0][1])) from None
+    size = sum([len(result) for _, _, result in items])
+    if size > PAYLOAD_BYTES_MAX:
+        raise field_types.refused(f"have {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
+    return tuple(items)
+
+
+RESULTS = Field(
+    "results",
+    field_types.Check(_results, {"type": "array"}),
+    "One `[task id, lease token, result]` list for each task.",
+    is_required=True,
+)
+COMPLETIONS = Shape("Completions", RESULTS)
+
+
+class _Value(Struct):
+    """A result or a progress report, encoded in the format of its request."""
+
+    lease_token: int
+    payload: bytes
+    content_type: str
+
+
+class _Failure(NamedTuple):
+    """A failed attempt, without what the cluster's version of the rules does not know."""
+
+    lease_token: int
+    error: str
+    may_retry: bool
+    has_started: bool
+    exception: bytes | None
+
+
+def _result_of(body: Body) -> _Value:
+    members = COMPLETION.parse(body.value)
+    written = bounded(encode(members.get(RESULT, None), body.written_in), "result")
+    return _Value(members[LEASE_TOKEN], written, str(body.written_in))
+
+
+def _progress_of(body: Body) -> _Value:
+    members = REPORT.parse(body.value)
+    written = bounded(encode(members[PROGRESS], body.written_in), "progress")
+    return _Value(members[LEASE_TOKEN], written, str(body.written_in))
+
+
+def _failure_of(body: Body) -> _Failure:
+    members, rules = FAILURE.parse(body.value), body.call.service.rules
+    bounded(members[ERROR].encode(), "error")
+    exception = None
+    if members.has(EXCEPTION) and rules >= EXCEPTIONS_KEPT_FROM:
+        described = encode(members[EXCEPTION].values, Format.MSGPACK)
+        exception = bounded(described, "exception", bytes_max=EXCEPTION_BYTES_MAX)
+    has_started = members[STARTED] or rules < UNSTARTED_RETRIED_FROM
+    return _Failure(members[LEASE_TOKEN], members[ERROR], members[RETRY], has_started, exception)
+
+
+def _batch_of(body: Body) -> CompleteBatch:
+    return CompleteBatch(COMPLETIONS.parse(body.value)[RESULTS], body.written_in.value)
+
+
+class SettledResponse(TypedDict):
+    success: Literal[True]
+    task_id: Id
+    status: Status
+    duplicate: NotRequired[
+        Annotated[Literal[True], "The outcome was reported before; this request changed nothing."]
+    ]
+    result: NotRequired[Annotated[object, "On a repeated completion: the stored result."]]
+
+
+class CompletionsResponse(TypedDict):
+    refused: Sequence[object]
+
+
+@resource.route(
+    "POST",
+    "/{id}/complete",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(COMPLETION, _result_of),
+    problems=_LEASE_PROBLEMS,
+)
+async def complete(call: Call, task_id: str, result: _Value) -> Reply[SettledResponse]:
+    """Complete a task with its result."""
+    command = Complete(task_id, result.lease_token, result.payload, result.content_type)
+    committed = await call.service.propose(command)
+    reply = _settled(committed)
+    if committed.reply.is_duplicate:
+        view = await task_after(call, committed.index, task_id)
+        reply.value["result"] = view and stored(view.result, view.result_content_type)
+    return reply
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=BodyParser(COMPLETIONS, _batch_of),
+    since=Feature("complete_batch", BATCHES_FROM),
+)
+async def complete_batch(call: Call, command: CompleteBatch) -> Reply[CompletionsResponse]:
+    """Store the results of several tasks."""
+    committed = await call.service.propose(command)
+    return Reply({"refused": list(committed.reply.refused)}, headers=write_headers(committed))
+
+
+@resource.route(
+    "POST",
+    "/{id}/fail",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(FAILURE, _failure_of),
+    problems=_LEASE_PROBLEMS,
+)
+async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResponse]:
+    """Report that an attempt failed."""
+    token, error, may_retry, has_started, exception = failure
+    command = Fail(task_id, token, error, may_retry, started=has_started, exception=exception)
+    return _settled(await call.service.propose(command))
+
+
+@resource.route(
+    "POST",
+    "/{id}/release",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(HAND_BACK),
+    problems=_LEASE_PROBLEMS,
+)
+async def release(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
+    """Return an unfinished task to its queue; the attempt does not count."""
+    return _settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
+
+
+@resource.route(
+    "POST",
+    "/{id}/progress",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(REPORT, _progress_of),
+    problems=[*_LEASE_PROBLEMS, "cluster_full"],
+)
+async def progress(call: Call, task_id: str, report: _Value) -> Reply[SettledResponse]:
+    """Report the progress of a running task."""
+    command = Report(task_id, report.lease_token, report.payload, report.content_type)
+    return _settled(await call.service.propose(command))
+
+
+def _settled(committed: Committed[Accepted]) -> Reply[SettledResponse]:
+    accepted = committed.reply
+    settled: SettledResponse = {
+        "success": True,
+        "task_id": accepted.task_id,
+        "status": str(accepted.status),
+    }
+    if accepted.is_duplicate:
+        settled["duplicate"] = True
+    return Reply(settled, 200, write_headers(committed))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    waited = HistogramMetricFamily(
+        "quorate_task_wait_duration_seconds",
+        "Time from when a task was ready to run until a worker got it.",
+        labels=["type"],
+    )
+    ran = HistogramMetricFamily(
+        "quorate_task_run_duration_seconds",
+        "Duration of attempts that completed or failed.",
+        labels=["type"],
+    )
+    attempts = CounterMetricFamily(
+        "quorate_task_attempts", "Attempts that completed or failed.", labels=["type", "outcome"]
+    )
+    for row in service.replica.machine.answer(ListDurations()):
+        waited.add_metric([row.type], _task_buckets(row.waited), row.waited[0] / 1000)
+        ran.add_metric([row.type], _task_buckets(row.ran), row.ran[0] / 1000)
+        attempts.add_metric([row.type, "completed"], sum(row.ran[1]) - row.failed_ever)
+        attempts.add_metric([row.type, "failed"], row.failed_ever)
+    return [waited, ran, attempts]
+
+
+def _task_buckets(durations: Plain) -> list[tuple[str, float]]:
+    bounds = [*(str(bound / 1000) for bound in BOUNDS_MS), "+Inf"]
+    return list(zip(bounds, accumulate(durations[1]), strict=True))

@@ -1,0 +1,50 @@
+"""All resources that the gateway serves, in the order of `/docs`."""
+
+from __future__ import annotations
+
+import re
+
+from quorate.gateway.resources import (
+    attempts,
+    cluster,
+    dead_letters,
+    limits,
+    operations,
+    queues,
+    schedules,
+    searches,
+    tasks,
+    workers,
+)
+from quorate.gateway.schema.resource import CALL, Route
+
+RESOURCES = (
+    tasks.resource,
+    searches.resource,
+    attempts.resource,
+    dead_letters.resource,
+    queues.resource,
+    limits.resource,
+    operations.resource,
+    schedules.resource,
+    workers.resource,
+    cluster.resource,
+)
+# The routes of calls over `/connect`, by name, and those of them that HTTP serves too.
+CALLS = {route.name: route for resource in RESOURCES for route in resource.routes}
+ROUTES = tuple(route for route in CALLS.values() if route.method != CALL)
+assert len(CALLS) == sum(len(each.routes) for each in RESOURCES), "two routes have the same name"
+
+# Fixed paths come first, because `/tasks/{id}` would also match `/tasks/failures`.
+_PATTERNS = [
+    (re.compile(re.sub(r"{\w+}", "[^/]+", route.path)), route)
+    for route in sorted(ROUTES, key=lambda route: route.path_names)
+]
+
+
+def route_of(method: str, path: str) -> Route | None:
+    """The route that serves an HTTP request, if there is one."""
+    found = (
+        each for pattern, each in _PATTERNS if each.method == method and pattern.fullmatch(path)
+    )
+    return next(found, None)

@@ -1,0 +1,506 @@
+"""`/cluster`, `/health`, `/access`, `/livez` and `/readyz`: the cluster and this node.
+
+Reads show this node's own view and need no quorum. Any node accepts membership changes, leadership
+transfers and upgrades, and the leader carries them out. If a change has already been made, a
+repeated request for it succeeds.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Literal, NotRequired, TypedDict, cast
+
+from quorate.cluster.replication.log_reader import EntryView
+from quorate.cluster.replication.status import MemberStatus, Role
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import ADMIN, ALL, OPEN, READ
+from quorate.gateway.schema import field_types, queries, timestamps
+from quorate.gateway.schema.field_types import number
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import succeeded
+from quorate.gateway.schema.problems import RETRY_LATER, Problem
+from quorate.gateway.schema.queries import IGNORED_QUERY, STALE, WAIT_SECONDS_MAX
+from quorate.gateway.schema.resource import (
+    ALL_QUEUES,
+    EMPTY_BODY,
+    OWN_QUEUES,
+    PathParameter,
+    Resource,
+    members_of,
+)
+from quorate.gateway.schema.responses import (
+    ClusterTime,
+    Count,
+    Reply,
+    Seconds,
+    SuccessResponse,
+    Time,
+    one_of,
+)
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import Call
+from quorate.gateway.server.history import HistoryResponse
+from quorate.gateway.server.member_views import url_of
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import wall_ms
+from quorate.gateway.wire.offload import aside
+
+_ADDRESS = r"(\[[0-9A-Fa-f:.]{2,45}\]|[^\s:/\[\]]{1,253}):[0-9]{1,5}"
+_PORT_MAX = 65_535
+_ID_CHARACTERS_MAX = 128
+_GRACE_SECONDS = 2.0  # Extra time for the leader to report why a change failed.
+
+
+def _read_member_id(node_id: str) -> str:
+    if len(node_id) > _ID_CHARACTERS_MAX:
+        raise Problem("member_unknown", f"{node_id[:64]!r}… is not a member")
+    return node_id
+
+
+resource = Resource("", key=PathParameter(field_types.name().schema, _read_member_id))
+
+# This node's view.
+
+_Role = Annotated[str, one_of(Role)]
+
+
+class HealthResponse(TypedDict):
+    status: Literal["healthy", "unhealthy"]
+    gateway: str
+    workers: Count
+    pending_tasks: Count
+    completed_tasks: Count
+    timestamp: Time
+    leader: str | None
+    term: Count
+
+
+class _ShownMember(TypedDict):
+    id: str
+    raft: str
+    http: str | None
+    role: _Role | None
+    match_index: Count | None
+    last_contact: Seconds | None
+    reachable: bool
+    waits_for: list[str]
+
+
+class ClusterResponse(TypedDict):
+    node_id: str
+    role: _Role
+    term: Count
+    leader: str | None
+    commit_index: Count
+    applied_index: Count
+    members: list[_ShownMember]
+    quorum: bool
+    state_hash: str
+    cluster_time: ClusterTime
+    version: str
+    rules: Count
+    upgrade_pending: bool
+    clock_error: float
+    state_bytes: Count
+    state_bytes_max: Count | None
+    unfinished_bytes: Count
+    unfinished_bytes_max: Count | None
+    disk_bytes: Count
+    damaged_files: Count
+    lost_backups: Count
+    sync_seconds: Seconds | None
+    uptime_seconds: Seconds
+
+
+class _ShownNode(TypedDict):
+    id: str
+    url: str | None
+    cluster: ClusterResponse | None
+    error: str | None
+
+
+class NodesResponse(TypedDict):
+    nodes: list[_ShownNode]
+
+
+@resource.get("/health", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
+async def get_health(call: Call) -> Reply[HealthResponse]:
+    """Get a health summary of the cluster, as this node sees it."""
+    status = call.service.replica.status()
+    counts = (await call.service.read(GetCounts(), STALE)).value
+    page: HealthResponse = {
+        "status": "healthy" if status.has_quorum else "unhealthy",
+        "gateway": status.node_id,
+        "workers": counts.workers_active,
+        "pending_tasks": dict(counts.by_status)[TaskStatus.PENDING],
+        "completed_tasks": counts.completed_ever,
+        "timestamp": timestamps.written(wall_ms()),
+        "leader": status.leader,
+        "term": status.term,
+    }
+    return Reply(page) if status.has_quorum else Reply(page, 503, RETRY_LATER)
+
+
+@resource.get("/cluster", roles=READ, scope=OWN_QUEUES, query=IGNORED_QUERY)
+async def get_cluster(call: Call) -> Reply[ClusterResponse]:
+    """Get the cluster's members and log positions, as this node sees them."""
+    return Reply(_own_view(call.service))
+
+
+@resource.get("/cluster/nodes", roles=READ, scope=OWN_QUEUES)
+async def list_nodes(call: Call) -> Reply[NodesResponse]:
+    """Get each node's own view of the cluster."""
+    replica, own_view = call.service.replica, _own_view(call.service)
+    shown: dict[str, _ShownNode] = {}
+    for id_, url, answer, error in await call.service.member_views.ask():
+        view = cast("ClusterResponse | None", answer)
+        shown[id_] = {"id": id_, "url": url, "cluster": view, "error": error}
+    for member in replica.status().members:
+        if (id_ := member.id) == replica.node_id:
+            shown[id_] = {"id": id_, "url": url_of(member), "cluster": own_view, "error": None}
+    return Reply({"nodes": [shown[id_] for id_ in sorted(shown)]})
+
+
+@resource.get("/cluster/history", roles=READ, scope=ALL_QUEUES)
+async def get_cluster_history(call: Call) -> Reply[HistoryResponse]:
+    """Get the throughput and the elections of the last hour."""
+    return Reply(call.service.recorder.history.shown())
+
+
+def _own_view(service: Service) -> ClusterResponse:
+    """This node's own view of the cluster, and the memory and disk space that it uses."""
+    status, usage = service.replica.status(), service.replica.usage()
+    return {
+        "node_id": status.node_id,
+        "role": status.role.value,
+        "term": status.term,
+        "leader": status.leader,
+        "commit_index": status.commit_index,
+        "applied_index": status.applied_index,
+        "members": [_member(member) for member in status.members],
+        "quorum": status.has_quorum,
+        "state_hash": status.state_hash,
+        "cluster_time": status.cluster_time_ms,
+        "version": status.version,
+        "rules": status.rules_version,
+        "upgrade_pending": status.is_upgrade_pending,
+        "clock_error": number(round(status.clock_error_seconds * 1000)),
+        "state_bytes": usage.state_bytes,
+        "state_bytes_max": usage.state_bytes_max,
+        "unfinished_bytes": usage.unfinished_bytes,
+        "unfinished_bytes_max": usage.unfinished_bytes_max,
+        "disk_bytes": usage.log_bytes + usage.snapshot_bytes,
+        "damaged_files": usage.damaged_files,
+        "lost_backups": usage.lost_backups,
+        "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
+        "uptime_seconds": round(status.uptime_seconds, 3),
+    }
+
+
+def _member(member: MemberStatus) -> _ShownMember:
+    return {
+        "id": member.id,
+        "raft": member.raft,
+        "http": member.http,
+        "role": member.role.value if member.role else None,
+        "match_index": member.match_index,
+        "last_contact": _seconds(member.last_contact_seconds),
+        "reachable": member.is_reachable,
+        "waits_for": list(member.waits_for),
+    }
+
+
+def _seconds(measured: float | None) -> float | None:
+    return None if measured is None else round(measured, 3)
+
+
+# The log.
+
+FROM_INDEX = Field(
+    "from",
+    field_types.integer_text(field_types.integer(1, (1 << 63) - 1)),
+    "Index of the first entry; if omitted, the newest entries are returned.",
+)
+BEFORE_INDEX = Field(
+    "before",
+    field_types.integer_text(field_types.integer(1, (1 << 63) - 1)),
+    "Return only entries before this index.",
+)
+WITH_EVENTS = Field(
+    "events",
+    field_types.one_of({"true": True, "false": False}),
+    "`true`: add the events that each entry caused.",
+    default="false",
+)
+LOG_QUERY = queries.query_of(
+    lambda members: members, FROM_INDEX, BEFORE_INDEX, queries.LIMIT, WITH_EVENTS
+)
+
+
+class _ShownEntry(TypedDict):
+    index: Count
+    term: Count
+    time: ClusterTime | None
+    wall_time: Time | None
+    commit_seconds: Annotated[
+        Seconds | None,
+        "How long a majority took to store the entry. Null unless this node appended the entry as "
+        "leader. A leader keeps this value for its last 10,000 entries.",
+    ]
+    commands: Sequence[Mapping[str, object]]
+    events: NotRequired[
+        Annotated[
+            list[dict[str, object]] | None,
+            "With `events=true`: the events that the entry caused; null if the node no longer has "
+            "them.",
+        ]
+    ]
+
+
+class LogPageResponse(TypedDict):
+    entries: list[_ShownEntry]
+    first: Count | None
+    last: Count | None
+
+
+@resource.get(
+    "/cluster/log", roles=READ, scope=ALL_QUEUES, query=LOG_QUERY, problems=["entries_gone"]
+)
+async def get_cluster_log(call: Call, query: Members) -> Reply[LogPageResponse]:
+    """Read the replicated log, with payloads truncated.
+
+    It has only applied entries, and no values of `meta`.
+    """
+    replica, has_events = call.service.replica, query[WITH_EVENTS]
+    raw = replica.entries(
+        query.get(FROM_INDEX, None),
+        before_index=query.get(BEFORE_INDEX, None),
+        limit=queries.limit_of(query),
+        has_events=has_events,
+    )
+    shown = await turns.each(
+        lambda view: _shown_entry(view, replica.commit_seconds(view.index), has_events=has_events),
+        await aside(raw.views),
+    )
+    return Reply({"entries": shown, "first": raw.first, "last": raw.last})
+
+
+def _shown_entry(view: EntryView, commit_seconds: float | None, *, has_events: bool) -> _ShownEntry:
+    entry: _ShownEntry = {
+        "index": view.index,
+        "term": view.term,
+        "time": view.cluster_time_ms,
+        "wall_time": timestamps.written(view.wall_time_ms),
+        "commit_seconds": None if commit_seconds is None else round(commit_seconds, 5),
+        "commands": list(view.commands),
+    }
+    if has_events:
+        entry["events"] = _events_of_entry(view)
+    return entry
+
+
+# Events in a log entry leave out the index, term and time, because these are fields of the entry.
+_EVENT_MEMBERS = (
+    "kind",
+    "task_id",
+    "queue",
+    "status",
+    "worker_id",
+    "lease_token",
+    "attempt",
+    "error",
+    "node",
+    "schedule",
+)
+
+
+def _events_of_entry(view: EntryView) -> list[dict[str, object]] | None:
+    if view.events is None:
+        return None
+    events = [{name: getattr(event, name) for name in _EVENT_MEMBERS} for event in view.events]
+    if view.events_left_out:
+        events.append({"kind": "more", "count": view.events_left_out})
+    return events
+
+
+# Changes.
+
+
+def _read_address(value: object) -> str:
+    if isinstance(value, str) and re.fullmatch(_ADDRESS, value):
+        port = int(value.rpartition(":")[2])
+        if 1 <= port <= _PORT_MAX:
+            return value
+    shown = field_types.shown(value)
+    raise field_types.refused(f"must be host:port such as 127.0.0.1:7600, not {shown}")
+
+
+NODE_ID = Field("id", field_types.name(), "The id of the new node.", is_required=True)
+RAFT = Field(
+    "raft",
+    field_types.Check(_read_address, {"type": "string", "pattern": f"^{_ADDRESS}$"}),
+    "The address, as `host:port`, at which the other nodes reach the new node.",
+    is_required=True,
+)
+WAIT = Field(
+    "wait",
+    field_types.wait_seconds,
+    "Seconds to wait until the new node has caught up and become a voter; 60 at most.",
+    default=WAIT_SECONDS_MAX,
+)
+TO = Field(
+    "to",
+    field_types.name(),
+    "The id of the new leader; if omitted, the member with the most complete log.",
+)
+MEMBER = Shape("NewMember", NODE_ID, RAFT, WAIT)
+LEADER = Shape("NewLeader", TO)
+MISSING_ID = Field("id", field_types.name(), "The id of the missing member.", is_required=True)
+MISSING = Shape("MissingMember", MISSING_ID)
+_CHANGE_PROBLEMS = ("member_unknown", "change_refused")
+
+
+@resource.route(
+    "POST",
+    "/cluster/members",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=members_of(MEMBER),
+    problems=["change_refused"],
+)
+async def add_member(call: Call, body: Members) -> Reply[SuccessResponse]:
+    """Add a running node to the cluster.
+
+    It becomes a voter once it has caught up.
+    """
+    wait_seconds = min(body[WAIT] / 1000, WAIT_SECONDS_MAX) + _GRACE_SECONDS
+    await call.service.replica.add_member(body[NODE_ID], body[RAFT], timeout_seconds=wait_seconds)
+    await call.service.note_change("member added", body[NODE_ID])
+    return _done(call)
+
+
+@resource.route(
+    "DELETE",
+    "/cluster/members/{id}",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.NEVER,
+    problems=_CHANGE_PROBLEMS,
+)
+async def remove_member(call: Call, node_id: str) -> Reply[SuccessResponse]:
+    """Remove a node from the cluster."""
+    await call.service.replica.remove_member(node_id, timeout_seconds=PROPOSE_TIMEOUT_SECONDS)
+    await call.service.note_change("member removed", node_id)
+    return _done(call)
+
+
+@resource.route(
+    "POST",
+    "/cluster/leader",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=members_of(LEADER),
+    problems=_CHANGE_PROBLEMS,
+)
+async def change_leader(call: Call, body: Members) -> Reply[SuccessResponse]:
+    """Transfer leadership to another node."""
+    await call.service.replica.change_leader(body.get(TO, None))
+    await call.service.note_change("leadership transferred", body.get(TO, None))
+    return _done(call)
+
+
+@resource.route(
+    "POST",
+    "/cluster/upgrade",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+    problems=["change_refused"],
+)
+async def upgrade_cluster(call: Call) -> Reply[SuccessResponse]:
+    """Enable the features of the newest version. After that, no node can run an older version."""
+    await call.service.replica.upgrade()
+    await call.service.note_change("rules upgraded")
+    return _done(call)
+
+
+@resource.route(
+    "POST",
+    "/cluster/continue-without",
+    roles=ADMIN,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(MISSING),
+    problems=_CHANGE_PROBLEMS,
+)
+async def continue_without(call: Call, body: Members) -> Reply[SuccessResponse]:
+    """Let nodes whose disks are older copies vote without a member that is gone for good. Tasks
+    that only this member has are lost.
+
+    This needs no leader.
+    """
+    call.service.replica.continue_without(body[MISSING_ID])
+    return _done(call)
+
+
+def _done(call: Call) -> Reply[SuccessResponse]:
+    """The response to a successful change. This node may not have applied the change yet."""
+    status = call.service.replica.status()
+    return succeeded(Committed(None, status.applied_index, status.term))
+
+
+# The caller, and the process.
+
+
+class AccessResponse(TypedDict):
+    needs_token: bool
+    name: str | None
+    roles: list[Annotated[str, one_of(ALL)]]
+    queues: list[str] | None
+    warning: str | None
+
+
+class LifeResponse(TypedDict):
+    status: Literal["alive"]
+
+
+class ReadinessResponse(TypedDict):
+    status: Literal["ready", "not ready"]
+    reason: NotRequired[str]
+
+
+@resource.get("/access", roles=ALL, scope=OWN_QUEUES)
+async def get_access(call: Call) -> Reply[AccessResponse]:
+    """Get the name and permissions of the caller's token."""
+    caller, gate = current_caller(), call.service.gate
+    shown: AccessResponse = {
+        "needs_token": not gate.is_open,
+        "name": None if caller is None else caller.name,
+        "roles": [role.value for role in ALL if caller is None or role in caller.roles],
+        "queues": None if caller is None or caller.queues is None else list(caller.queues),
+        "warning": gate.warning,
+    }
+    return Reply(shown)
+
+
+@resource.get("/livez", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY)
+async def livez(_call: Call) -> Reply[LifeResponse]:
+    """Check that the process responds."""
+    return Reply({"status": "alive"})
+
+
+@resource.get("/readyz", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
+async def readyz(call: Call) -> Reply[ReadinessResponse]:
+    """Check that the node is up to date and sees a quorum."""
+    reason = call.service.readiness.why_not()
+    if reason is None:
+        return Reply({"status": "ready"})
+    return Reply({"status": "not ready", "reason": reason}, 503, RETRY_LATER)

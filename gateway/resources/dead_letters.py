@@ -1,0 +1,117 @@
+"""`/dlq`: the tasks that have failed for good."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypedDict
+
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.commands import RetryDead
+from quorate.cluster.state_machine.searches.queries import GetTask, ListDead
+from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import searches
+from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.task_options import check_name, check_type
+from quorate.gateway.resources.task_responses import MovedTaskResponse, TaskResponse, shown_task
+from quorate.gateway.resources.tasks import TASK_ID, moved
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import read_headers, succeeded
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import FRESH, Reading
+from quorate.gateway.schema.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
+from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import Call
+from quorate.gateway.wire.ids import new_id
+
+resource = Resource("/dlq", key=TASK_ID)
+
+PAGING = queries.paging_by_number("d", limit=queries.LIST_LIMIT)
+
+QUEUE = Field("queue", check_name, "Only dead letters of this queue.")
+TYPE = Field("type", check_type, "Only dead letters of this type.")
+FILTER = Shape("DeadFilter", QUEUE, TYPE)
+
+
+def _listing_of(members: Members) -> tuple[ListDead, Reading]:
+    limit, cursor, reading = PAGING.request_of(members)
+    queue, type_ = members.get(searches.QUEUE, None), members.get(searches.TYPE, None)
+    return ListDead(queue=queue, type=type_, limit=limit, cursor=cursor), reading
+
+
+LISTING = queries.query_of(_listing_of, searches.QUEUE, searches.TYPE, *PAGING.fields)
+
+
+class DeadLetterPageResponse(TypedDict):
+    total: Count
+    tasks: list[TaskResponse]
+    count: Count
+    next: Cursor
+
+
+@resource.get("/failed-tasks", roles=READ, scope=OWN_QUEUES, query=LISTING)
+async def list_dead_letters(
+    call: Call, listing: tuple[ListDead, Reading]
+) -> Reply[DeadLetterPageResponse]:
+    """List dead letters, oldest first."""
+    query, reading = listing
+    answered = await searches.page(
+        call.service, lambda limit: replace(query, limit=limit), query.limit, reading
+    )
+    tasks = await turns.each(shown_task, answered.value.tasks)
+    total, following = answered.value.total, PAGING.written(answered.value.next)
+    return Reply(
+        {"total": total, "tasks": tasks, "count": len(tasks), "next": following},
+        headers=read_headers(answered, reading),
+    )
+
+
+@resource.route(
+    "POST",
+    "/failed-tasks/{id}/retry",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=EMPTY_BODY,
+    statuses=[202],
+    problems=["task_unknown", "not_retryable"],
+)
+async def retry_dead_letter(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
+    """Retry a dead letter."""
+    task = (await call.service.read(GetTask(task_id), FRESH)).value
+    if task is not None and task.status is not TaskStatus.FAILED:
+        raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
+    return await moved(call, Retry(task_id))
+
+
+@resource.route(
+    "DELETE",
+    "/failed-tasks/{id}",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    problems=["task_unknown", "not_removable"],
+)
+async def delete_dead_letter(call: Call, task_id: str) -> Reply[SuccessResponse]:
+    """Delete a dead letter permanently."""
+    return succeeded(await call.service.propose(RemoveDead(task_id)))
+
+
+@resource.route(
+    "POST",
+    "/retry",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=members_of(FILTER),
+    statuses=[202],
+    problems=["operations_full"],
+    response_headers=LOCATION,
+)
+async def retry_dead_letters(call: Call, body: Members) -> Reply[StartedResponse]:
+    """Retry all dead letters, or those of one queue or type."""
+    command = RetryDead(new_id(), queue=body.get(QUEUE, None), type=body.get(TYPE, None))
+    return await started(call, command)

@@ -1,0 +1,59 @@
+"""What the settings of queues and limits have in common: maximums and rates.
+
+The command line imports this module, so it must not import the server.
+"""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from quorate.cluster.state_machine.records.settings import Rate
+from quorate.gateway.resources.task_options import SECONDS_MAX
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.field_types import Check, number
+from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.responses import Count, Seconds
+
+COUNT_MAX = 1_000_000
+LENGTH_MAX = 1_000_000_000
+
+_check_count = field_types.integer(1, COUNT_MAX)
+check_maximum = field_types.or_null(_check_count)
+
+COUNT = Field("count", _check_count, "How many tasks may start in the period.", is_required=True)
+SECONDS = Field(
+    "seconds",
+    field_types.thousandths(1, SECONDS_MAX),
+    "Length of the period. Task starts are spread evenly over the period.",
+    is_required=True,
+)
+BURST = Field(
+    "burst", _check_count, "How many tasks may start at once after an idle period.", default=1
+)
+RATE = Shape("Rate", COUNT, SECONDS, BURST, what='the rate, such as {"count": 10, "seconds": 60},')
+
+
+def _check_rate() -> Check[Rate | None]:
+    check = field_types.or_null(RATE.nested())
+
+    def read(value: object) -> Rate | None:
+        members = check(value)
+        return None if members is None else Rate(members[COUNT], members[SECONDS], members[BURST])
+
+    return Check(read, check.schema)
+
+
+check_rate = _check_rate()
+
+
+class ShownRate(TypedDict):
+    count: Count
+    seconds: Seconds
+    burst: Count
+
+
+def shown_rate(rate: Rate | None) -> ShownRate | None:
+    """A rate in the form in which requests give it."""
+    if rate is None:
+        return None
+    return {"count": rate.count, "seconds": number(rate.period_ms), "burst": rate.burst}

@@ -1,0 +1,156 @@
+"""`/limits`: named limits of concurrency and rate, which tasks of any queue can share."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, TypedDict
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
+from quorate.cluster.state_machine.flow_control.queries import GetLimit, LimitView, ListLimits
+from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
+from quorate.gateway.schema import field_types, metrics, queries
+from quorate.gateway.schema.field_types import Schema
+from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import READING, PageRequest, Reading
+from quorate.gateway.schema.resource import ALL_QUEUES, OWN_QUEUES, PATH_NAME, Feature, Resource
+from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.server.service import Service
+
+resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
+
+MEASURED_MAX = 100  # Only the first 100 limits, sorted by name, have metrics.
+PAGING = queries.paging_by_name("l")
+
+CONCURRENCY = Field(
+    "concurrency", check_maximum, "Total units of this limit that running tasks may use."
+)
+RATE = Field("rate", check_rate, "Units of this limit that tasks may use in each period.")
+PER = Field(
+    "per",
+    field_types.or_null(field_types.one_of({"tenant": True})),
+    "With `tenant`, each tenant has a separate limit. With null, all tasks share one limit.",
+)
+_SET: Schema = {"not": {"type": "null"}}
+SETTINGS = Shape(
+    "LimitSettings",
+    CONCURRENCY,
+    RATE,
+    PER,
+    rule={
+        "anyOf": [
+            {"required": [field.name], "properties": {field.name: _SET}}
+            for field in (CONCURRENCY, RATE)
+        ]
+    },
+)
+
+
+def _settings_of(body: Body) -> LimitSettings:
+    members = SETTINGS.read(body.value)
+    if not members.has_mistakes and members[CONCURRENCY] is None and members[RATE] is None:
+        members.refuse("", "give concurrency, rate, or both")
+    members.close()
+    return LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER]))
+
+
+class LimitResponse(TypedDict):
+    name: str
+    concurrency: Count | None
+    rate: ShownRate | None
+    per: Literal["tenant"] | None
+    in_use: Annotated[Count, "Units of this limit that running tasks use, summed over all tenants."]
+
+
+class LimitPageResponse(TypedDict):
+    limits: list[LimitResponse]
+    count: Count
+    next: Cursor
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResponse]:
+    """List the limits."""
+    answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
+    limits = [_shown(view) for view in answered.value.limits]
+    return Reply(
+        {"limits": limits, "count": len(limits), "next": PAGING.written(answered.value.next)},
+        headers=read_headers(answered, page.reading),
+    )
+
+
+@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["limit_unknown"])
+async def get_limit(call: Call, name: str, reading: Reading) -> Reply[LimitResponse]:
+    """Get a limit, and how much of it is in use."""
+    answered = await call.service.read(GetLimit(name), reading)
+    headers = read_headers(answered, reading)
+    return Reply(_shown(known(answered.value, "limit", name, headers)), headers=headers)
+
+
+@resource.route(
+    "PUT",
+    "/{name}",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(SETTINGS, _settings_of),
+    statuses=[200, 201],
+    problems=["limits_full"],
+)
+async def set_limit(call: Call, name: str, settings: LimitSettings) -> Reply[LimitResponse]:
+    """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
+    committed = await call.service.propose(SetLimit(name, settings))
+    view = (await call.service.read_after(GetLimit(name), committed.index)).value
+    # The limit was set, even if another request has already deleted it.
+    shown = _shown(view or LimitView(name, settings, in_use=0))
+    return Reply(shown, 201 if committed.reply.is_new else 200, write_headers(committed))
+
+
+@resource.route(
+    "DELETE",
+    "/{name}",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.NEVER,
+    problems=["limit_unknown"],
+)
+async def delete_limit(call: Call, name: str) -> Reply[SuccessResponse]:
+    """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
+    return succeeded(await call.service.propose(DeleteLimit(name)))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    limits = service.replica.machine.answer(ListLimits(limit=MEASURED_MAX)).limits
+    return [
+        metrics.gauges(
+            "limit_in_use",
+            "Units of the limit that running tasks use.",
+            "limit",
+            {limit.name: limit.in_use for limit in limits},
+        ),
+        metrics.gauges(
+            "limit_concurrency",
+            "Maximum number of the limit's units that running tasks may use in total. For a "
+            "per-tenant limit, this maximum applies to each tenant separately.",
+            "limit",
+            {limit.name: limit.settings.concurrency for limit in limits},
+        ),
+    ]
+
+
+def _shown(view: LimitView) -> LimitResponse:
+    settings = view.settings
+    return {
+        "name": view.name,
+        "concurrency": settings.concurrency,
+        "rate": shown_rate(settings.rate),
+        "per": "tenant" if settings.per_tenant else None,
+        "in_use": view.in_use,
+    }

@@ -1,0 +1,331 @@
+"""`/queues`: their depth and settings, and pausing and purging them.
+
+Queues need not be created: any valid name is a queue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Annotated, TypedDict
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
+from quorate.cluster.state_machine.flow_control.commands import SetQueue
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.records.settings import WEIGHT_MAX, QueueSettings
+from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
+from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
+from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources.flow_control import (
+    LENGTH_MAX,
+    ShownRate,
+    check_maximum,
+    check_rate,
+    shown_rate,
+)
+from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.task_options import check_tenant
+from quorate.gateway.schema import field_types, metrics, queries
+from quorate.gateway.schema.field_types import Check, number
+from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import READING, PageRequest, Reading
+from quorate.gateway.schema.resource import (
+    EMPTY_BODY,
+    LOCATION,
+    OWN_QUEUES,
+    PATH_NAME,
+    Feature,
+    Resource,
+)
+from quorate.gateway.schema.response_sizes import (
+    AROUND_BYTES_MAX,
+    HEADER_BYTES_MAX,
+    fitting_count,
+    text_bytes_max,
+)
+from quorate.gateway.schema.responses import (
+    Count,
+    Cursor,
+    Keywords,
+    Reply,
+    Seconds,
+    SuccessResponse,
+    schema_of,
+)
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.server.measurements import OTHER
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import new_id
+
+resource = Resource("/queues", key=PATH_NAME)
+
+TENANTS_WEIGHTED_MAX = 1_000
+MEASURED_MAX = 100  # At most this many queues have their own label; the others are combined.
+PAGING = queries.paging_by_name("q")
+
+_check_weight = field_types.integer(1, WEIGHT_MAX)
+
+
+def _check_tenant_weights() -> Check[tuple[tuple[str, int], ...]]:
+    weights = field_types.object_of(check_tenant, _check_weight, entries_max=TENANTS_WEIGHTED_MAX)
+    return Check(lambda value: tuple(sorted(weights(value).items())), weights.schema)
+
+
+MAX_CONCURRENCY = Field(
+    "max_concurrency", check_maximum, "How many tasks of the queue may run at the same time."
+)
+RATE = Field("rate", check_rate, "How many tasks of the queue may start in a period.")
+MAX_LENGTH = Field(
+    "max_length",
+    field_types.or_null(field_types.integer(1, LENGTH_MAX)),
+    "How many tasks of the queue may wait. Further submissions are refused with `queue_full`.",
+)
+WEIGHT = Field(
+    "weight",
+    _check_weight,
+    "A worker that serves several queues takes tasks from them in proportion to their weights. "
+    "Weights apply only among tasks of equal priority.",
+    default=1,
+)
+TENANT_CONCURRENCY = Field(
+    "tenant_concurrency", check_maximum, "How many tasks of each tenant may run at the same time."
+)
+TENANT_RATE = Field(
+    "tenant_rate", check_rate, "How many tasks of each tenant may start in a period."
+)
+TENANT_WEIGHTS = Field(
+    "tenant_weights",
+    _check_tenant_weights(),
+    "Each tenant's relative share of task starts. Tenants that are not listed have weight 1.",
+    default={},
+)
+SETTINGS = Shape(
+    "QueueSettings",
+    MAX_CONCURRENCY,
+    RATE,
+    MAX_LENGTH,
+    WEIGHT,
+    TENANT_CONCURRENCY,
+    TENANT_RATE,
+    TENANT_WEIGHTS,
+)
+
+
+def _settings_of(body: Body) -> QueueSettings:
+    members = SETTINGS.parse(body.value)
+    return QueueSettings(
+        max_concurrency=members[MAX_CONCURRENCY],
+        rate=members[RATE],
+        max_length=members[MAX_LENGTH],
+        weight=members[WEIGHT],
+        tenant_concurrency=members[TENANT_CONCURRENCY],
+        tenant_rate=members[TENANT_RATE],
+        tenant_weights=members[TENANT_WEIGHTS],
+    )
+
+
+class _ShownSettings(TypedDict):
+    max_concurrency: Count | None
+    rate: ShownRate | None
+    max_length: Count | None
+    weight: Count
+    tenant_concurrency: Count | None
+    tenant_rate: ShownRate | None
+    tenant_weights: dict[str, Count]
+
+
+_COUNTS = {status.value: schema_of(Count) for status in TaskStatus}
+
+
+class QueueResponse(TypedDict):
+    name: str
+    paused: bool
+    depth: Annotated[dict[str, object], Keywords(properties=_COUNTS, required=list(_COUNTS))]
+    oldest_seconds: Seconds | None
+    submitted_per_second: Seconds | None
+    completed_per_second: Seconds | None
+    # The next four fields repeat values from `settings`, because old clients read them here.
+    max_concurrency: Count | None
+    rate_per_second: Seconds | None
+    max_length: Count | None
+    weight: Count
+    settings: _ShownSettings
+
+
+class QueuePageResponse(TypedDict):
+    queues: list[QueueResponse]
+    count: Count
+    next: Cursor
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+async def list_queues(call: Call, page: PageRequest[str]) -> Reply[QueuePageResponse]:
+    """List the queues that have tasks or settings, or are paused."""
+    answered = await call.service.read(ListQueues(page.limit, page.cursor), page.reading)
+    count = fitting_count(map(_bytes_max, answered.value.queues))
+    if count < len(answered.value.queues):
+        answered = await call.service.read(ListQueues(count, page.cursor), page.reading)
+    queues = await turns.each(lambda view: _shown(call.service, view), answered.value.queues)
+    return Reply(
+        {"queues": queues, "count": len(queues), "next": PAGING.written(answered.value.next)},
+        headers=read_headers(answered, page.reading),
+    )
+
+
+@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING)
+async def get_queue(call: Call, name: str, reading: Reading) -> Reply[QueueResponse]:
+    """Get a queue. An unused queue name returns an empty queue, not an error."""
+    answered = await call.service.read(GetQueue(name), reading)
+    queue = _shown(call.service, answered.value or _empty(name))
+    return Reply(queue, headers=read_headers(answered, reading))
+
+
+@resource.route(
+    "PUT",
+    "/{name}",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(SETTINGS, _settings_of),
+    since=Feature("settings of queues", FLOW_CONTROL_FROM),
+    problems=["queues_full"],
+)
+async def set_queue(call: Call, name: str, settings: QueueSettings) -> Reply[QueueResponse]:
+    """Replace all settings of a queue. A setting that is omitted or null is removed."""
+    committed = await call.service.propose(SetQueue(name, settings))
+    view = (await call.service.read_after(GetQueue(name), committed.index)).value
+    return Reply(_shown(call.service, view or _empty(name)), headers=write_headers(committed))
+
+
+@resource.route(
+    "POST",
+    "/{name}/pause",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+    problems=["queues_full"],
+)
+async def pause_queue(call: Call, name: str) -> Reply[SuccessResponse]:
+    """Pause a queue: waiting tasks do not start, running ones continue."""
+    return succeeded(await call.service.propose(PauseQueue(name)))
+
+
+@resource.route(
+    "POST",
+    "/{name}/resume",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+)
+async def resume_queue(call: Call, name: str) -> Reply[SuccessResponse]:
+    """Resume a paused queue."""
+    return succeeded(await call.service.propose(ResumeQueue(name)))
+
+
+@resource.route(
+    "DELETE",
+    "/{name}/tasks",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    statuses=[202],
+    problems=["operations_full"],
+    response_headers=LOCATION,
+)
+async def purge_queue(call: Call, name: str) -> Reply[StartedResponse]:
+    """Remove all waiting tasks from a queue."""
+    return await started(call, PurgeQueue(new_id(), name))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    counts = service.replica.machine.answer(GetCounts())
+    queues = service.replica.machine.answer(ListQueues(limit=MEASURED_MAX)).queues
+    now_ms = service.replica.cluster_now_ms()
+    since_ms = {queue.name: queue.pending_since_ms for queue in queues}
+    return [
+        _task_counts(queues, dict(counts.by_status)),
+        metrics.gauges(
+            "queue_oldest_seconds",
+            "Age of the oldest waiting task.",
+            "queue",
+            {name: 0 if ms is None else (now_ms - ms) / 1000 for name, ms in since_ms.items()},
+        ),
+        metrics.gauges(
+            "queue_paused",
+            "Whether the queue is paused.",
+            "queue",
+            {queue.name: queue.is_paused for queue in queues},
+        ),
+        metrics.gauges(
+            "queue_length_max",
+            "Maximum number of waiting tasks in the queue.",
+            "queue",
+            {queue.name: queue.settings.max_length for queue in queues},
+        ),
+    ]
+
+
+def _task_counts(queues: Iterable[QueueView], totals: Mapping[TaskStatus, int]) -> Metric:
+    """The tasks of each of *queues*, and the rest of *totals* as those of all other queues."""
+    tasks = GaugeMetricFamily(
+        "quorate_queue_tasks", "Tasks by queue and status.", labels=["queue", "status"]
+    )
+    left = dict(totals)
+    for queue in queues:
+        for status, count in queue.by_status:
+            tasks.add_metric([queue.name, status.value], count)
+            left[status] -= count
+    for status, count in left.items():
+        tasks.add_metric([OTHER, status.value], count)
+    return tasks
+
+
+def _shown(service: Service, view: QueueView) -> QueueResponse:
+    since_ms, now_ms = view.pending_since_ms, service.replica.cluster_now_ms()
+    settings, rate = view.settings, view.settings.rate
+    return {
+        "name": view.name,
+        "paused": view.is_paused,
+        "depth": {status.value: count for status, count in view.by_status},
+        "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
+        "submitted_per_second": service.recorder.rate(view.name, "submitted"),
+        "completed_per_second": service.recorder.rate(view.name, "completed"),
+        "max_concurrency": settings.max_concurrency,
+        "rate_per_second": rate and round(rate.count * 1000 / rate.period_ms, 6),
+        "max_length": settings.max_length,
+        "weight": settings.weight,
+        "settings": _shown_settings(settings),
+    }
+
+
+def _shown_settings(settings: QueueSettings) -> _ShownSettings:
+    """The settings of a queue, as `PUT /queues/{name}` takes them."""
+    return {
+        "max_concurrency": settings.max_concurrency,
+        "rate": shown_rate(settings.rate),
+        "max_length": settings.max_length,
+        "weight": settings.weight,
+        "tenant_concurrency": settings.tenant_concurrency,
+        "tenant_rate": shown_rate(settings.tenant_rate),
+        "tenant_weights": dict(settings.tenant_weights),
+    }
+
+
+def _empty(name: str) -> QueueView:
+    return QueueView(name, False, tuple((status, 0) for status in TaskStatus), None)
+
+
+def _bytes_max(queue: QueueView) -> int:
+    # The tenants are measured as one text, because a page may have hundreds of thousands.
+    weights = dict(queue.settings.tenant_weights)
+    headers = 2 * HEADER_BYTES_MAX * len(weights)
+    return AROUND_BYTES_MAX + headers + text_bytes_max("".join(weights))

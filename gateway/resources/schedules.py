@@ -1,0 +1,563 @@
+"""`/schedules`: tasks that the cluster submits at fixed times."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from itertools import islice
+from typing import Annotated, Literal, NamedTuple, TypedDict, cast
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.cron import without_wrapping
+from quorate.cluster.schedule_times import check_cron, moments, zone_of
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.schedules.commands import (
+    SCHEDULES_FROM,
+    DeleteSchedule,
+    PauseSchedule,
+    PutSchedule,
+    ResumeSchedule,
+    RunSchedule,
+    ScheduleChanged,
+)
+from quorate.cluster.state_machine.schedules.queries import (
+    CountSchedules,
+    GetSchedule,
+    ListSchedules,
+    ScheduleView,
+)
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.sizes import definition_bytes
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import submissions, task_options
+from quorate.gateway.resources.task_options import SCHEDULED_TASK, SECONDS_MAX
+from quorate.gateway.resources.task_responses import GONE, StatusOrGone
+from quorate.gateway.resources.tasks import SubmittedTaskResponse, submitted_reply
+from quorate.gateway.schema import field_types, metrics, queries, timestamps
+from quorate.gateway.schema.field_types import Check, number
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import FRESH, READING, STALE, PageRequest, Reading
+from quorate.gateway.schema.resource import (
+    ANY_VERSION,
+    EMPTY_BODY,
+    LOCATION,
+    OWN_QUEUES,
+    PATH_NAME,
+    Feature,
+    Resource,
+    members_of,
+)
+from quorate.gateway.schema.response_sizes import fitting_count
+from quorate.gateway.schema.responses import (
+    Count,
+    Cursor,
+    Id,
+    Keywords,
+    Named,
+    Reply,
+    Seconds,
+    SuccessResponse,
+    Time,
+    one_of,
+)
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import Stored, decode_stored, is_same
+from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.offload import aside
+
+SCHEDULES = Feature("schedules", SCHEDULES_FROM)
+
+resource = Resource("/schedules", key=PATH_NAME, since=SCHEDULES)
+
+PAGING = queries.paging_by_name("s")
+
+# Requests.
+
+EXPRESSIONS_MAX = 16
+NEXT_SHOWN = 5  # How many of the next due times a response shows.
+_EVERY_SECONDS_MIN = 1
+_CRON_CHARACTERS_MAX = 255
+
+_cron_text = field_types.text(characters_max=_CRON_CHARACTERS_MAX)
+_cron_list = field_types.list_of(_cron_text, items_min=1, items_max=EXPRESSIONS_MAX)
+
+
+def _read_cron(value: object) -> tuple[str, ...]:
+    expressions = _cron_list(value) if isinstance(value, list) else (_cron_text(value),)
+    return tuple(map(_as_stored, expressions))
+
+
+def _as_stored(expression: str) -> str:
+    """Check *expression*, and return it in a form that nodes of every version read alike."""
+    try:
+        check_cron(expression)
+    except ValueError as error:
+        raise field_types.refused(
+            "must be a cron expression such as '0 9 * * mon-fri', with five fields, or six "
+            f"with the seconds first, not {expression!r:.64}: {error}"
+        ) from None
+    stored = without_wrapping(expression)
+    if len(stored) > _CRON_CHARACTERS_MAX:
+        raise field_types.refused(
+            f"has {len(stored)} characters once its ranges that wrap are split in two, "
+            f"the limit is {_CRON_CHARACTERS_MAX}"
+        )
+    return stored
+
+
+_zone_text = field_types.text(characters_max=255)
+
+
+def _read_zone(value: object) -> str:
+    try:
+        return zone_of(_zone_text(value)).key
+    except ValueError:
+        raise field_types.refused(
+            f"must be a time zone such as Europe/Berlin, not {field_types.shown(value)}"
+        ) from None
+
+
+CRON = Field(
+    "cron",
+    Check(_read_cron, {"anyOf": [_cron_text.schema, _cron_list.schema]}),
+    "A cron expression with five fields, or with six if the first is the seconds. A name such as "
+    "`@hourly` and a list of expressions are also allowed.",
+)
+EVERY = Field(
+    "every",
+    field_types.thousandths(_EVERY_SECONDS_MIN, SECONDS_MAX),
+    "Interval between runs in seconds, as an alternative to `cron`. Intervals are counted from "
+    "`starts_at` or, without it, from the Unix epoch.",
+)
+TIMEZONE = Field(
+    "timezone", Check(_read_zone, _zone_text.schema), "Time zone of `cron`.", default="UTC"
+)
+TASK = Field("task", SCHEDULED_TASK.nested(), "The task to submit.", is_required=True)
+OVERLAP = Field(
+    "overlap",
+    field_types.one_of({each.value: each for each in Overlap}),
+    "What to do if a task is due before the previous one has ended. `skip` omits the new task. "
+    "`allow` runs both. `queue` holds one new task until the previous one ends. `replace` cancels "
+    "the previous task and submits the new one.",
+    default=Overlap.SKIP.value,
+)
+CATCH_UP = Field(
+    "catch_up",
+    field_types.one_of({each.value: each for each in CatchUp}),
+    "Which missed tasks to submit after an outage or a pause: the "
+    "`latest`, `all` (the newest 100), or `none`.",
+    default=CatchUp.LATEST.value,
+)
+JITTER = Field(
+    "jitter",
+    field_types.thousandths(0, 86_400),
+    "Each task is submitted at a random time, up to this many seconds after its due time.",
+    default=0,
+)
+_check_date = field_types.or_null(field_types.instant)
+STARTS_AT = Field("starts_at", _check_date, "No task is due before this time.")
+ENDS_AT = Field("ends_at", _check_date, "No task is due after this time.")
+DRY_RUN = Field(
+    "dry_run", field_types.boolean, "Change nothing, and return what would change.", default=False
+)
+SCHEDULE = Shape(
+    "ScheduleDefinition",
+    CRON,
+    EVERY,
+    TIMEZONE,
+    TASK,
+    OVERLAP,
+    CATCH_UP,
+    JITTER,
+    STARTS_AT,
+    ENDS_AT,
+    DRY_RUN,
+    rule={"oneOf": [{"required": [CRON.name]}, {"required": [EVERY.name]}]},
+)
+
+NOTE = Field(
+    "note",
+    field_types.or_null(field_types.text(characters_max=1_024)),
+    "Why the schedule is paused.",
+)
+PAUSE = Shape("SchedulePause", NOTE)
+RUN_ID = Field(
+    "id",
+    field_types.uuid,
+    "A UUID of your choice for the task; with it, the request can be repeated safely.",
+)
+RUN = Shape("ScheduleRun", RUN_ID)
+
+
+class _Put(NamedTuple):
+    """A request to create or replace a schedule. A dry run only reports what would change."""
+
+    definition: Definition
+    is_dry_run: bool
+
+
+def _put_of(body: Body) -> _Put:
+    """The schedule that a body describes, with defaults filled in.
+
+    Raises:
+        Problem: 422 naming each invalid field, or 413 if the task's data is too large.
+    """
+    members = SCHEDULE.read(body.value)
+    _check_timing(members)
+    members.close()
+    where = f"{TASK.name}."
+    rules = _rules(body.call.service)
+    task = submissions.scheduled_task(
+        members[TASK], body.call.service.defaults, body.written_in, rules, where=where
+    )
+    timing = Timing(
+        cron=members.get(CRON, ()),
+        every_ms=members.get(EVERY, None),
+        timezone=members[TIMEZONE],
+        starts_at_ms=members.get(STARTS_AT, None),
+        ends_at_ms=members.get(ENDS_AT, None),
+    )
+    definition = Definition(
+        timing,
+        task.payload,
+        task.kind._replace(schedule=body.call.path["name"]),
+        task.extras,
+        members[OVERLAP],
+        members[CATCH_UP],
+        members[JITTER],
+    )
+    return _Put(definition, members[DRY_RUN])
+
+
+def _check_timing(members: Members) -> None:
+    if members.has_mistakes:
+        return
+    if members.has(CRON) == members.has(EVERY):
+        members.refuse("", "give either cron or every")
+    starts_at_ms, ends_at_ms = members.get(STARTS_AT, None), members.get(ENDS_AT, None)
+    if starts_at_ms is not None and ends_at_ms is not None and ends_at_ms < starts_at_ms:
+        members.refuse(ENDS_AT.name, "must not be before starts_at")
+
+
+def _rules(service: Service) -> int:
+    """The version of the rules for a schedule's task. Earlier versions refuse all schedules."""
+    return max(service.rules, SCHEDULES_FROM)
+
+
+# Responses.
+
+
+class _LastRun(TypedDict):
+    at: Time
+    task_id: Id
+    status: StatusOrGone
+
+
+class ScheduleResponse(TypedDict):
+    name: str
+    cron: str | list[str] | None
+    every: Seconds | None
+    timezone: str
+    task: Annotated[
+        dict[str, object],
+        Keywords(required=["type", "data"]),
+        "The task, with the options that were set.",
+    ]
+    overlap: Annotated[str, one_of(Overlap)]
+    catch_up: Annotated[str, one_of(CatchUp)]
+    jitter: Seconds
+    starts_at: Time | None
+    ends_at: Time | None
+    paused: bool
+    note: str | None
+    next: Annotated[list[Time], "The next due times, five at most."]
+    queued: Annotated[
+        Time | None, "Due time of the run that is waiting for the previous task to end."
+    ]
+    backlog: Annotated[Count, "Number of missed runs that still wait to be caught up."]
+    last: _LastRun | None
+    submitted: Annotated[Count, "Number of tasks."]
+    missed: Annotated[Count, "Number of scheduled runs missed because of an outage or a pause."]
+    skipped: Annotated[
+        Count, "Number of scheduled runs skipped because an earlier task had not ended."
+    ]
+
+
+class SchedulePageResponse(TypedDict):
+    schedules: list[ScheduleResponse]
+    count: Count
+    next: Cursor
+
+
+class _Change(TypedDict):
+    change: Annotated[
+        Literal["created", "updated", "none"],
+        "What the request changed. `dry_run` returns only this field.",
+    ]
+
+
+class _ScheduleWithChange(ScheduleResponse, _Change):
+    pass
+
+
+ChangedScheduleResponse = Annotated[_ScheduleWithChange | _Change, Named("ChangedSchedule")]
+
+
+# Routes.
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[SchedulePageResponse]:
+    """List the schedules."""
+    answered = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
+    count = fitting_count(definition_bytes(view.definition) for view in answered.value.schedules)
+    if count < len(answered.value.schedules):
+        answered = await call.service.read(ListSchedules(count, page.cursor), page.reading)
+    shown = await _all_shown(answered.value.schedules)
+    return Reply(
+        {"schedules": shown, "count": len(shown), "next": PAGING.written(answered.value.next)},
+        headers=read_headers(answered, page.reading),
+    )
+
+
+@resource.get("/{name}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["schedule_unknown"])
+async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[ScheduleResponse]:
+    """Get a schedule."""
+    answered = await call.service.read(GetSchedule(name), reading)
+    headers = read_headers(answered, reading)
+    return Reply(await _shown(known(answered.value, "schedule", name, headers)), headers=headers)
+
+
+@resource.route(
+    "PUT",
+    "/{name}",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
+    body=BodyParser(SCHEDULE, _put_of, is_slow=True),
+    since=ANY_VERSION,  # A dry run works under all rules.
+    statuses=[200, 201],
+    problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full"],
+)
+async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedScheduleResponse]:
+    """Create or replace a schedule. Repeating the request changes nothing."""
+    service = call.service
+    if needed := task_options.rules_needed([put.definition], _rules(service)):
+        await service.check_rules(*needed)
+    command = cast("PutSchedule", await service.allowed(PutSchedule(name, put.definition)))
+    old = (await service.read(GetSchedule(name), FRESH if put.is_dry_run else STALE)).value
+    if old is not None:
+        command = _in_known_encoding(command, old)
+    if put.is_dry_run:
+        is_unchanged = old is not None and old.definition == command.definition
+        return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
+    await service.check_rules(SCHEDULES.first_version, SCHEDULES.name)
+    committed = await service.propose(command)
+    is_new = committed.reply.is_new
+    change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
+    view = (await service.read_after(GetSchedule(name), committed.index)).value
+    # The schedule was stored, even if another request has already deleted it.
+    shown: _ScheduleWithChange = {**await _shown(view or _ended(command)), **change}
+    return Reply(shown, 201 if is_new else 200, write_headers(committed))
+
+
+@resource.route(
+    "DELETE",
+    "/{name}",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    problems=["schedule_unknown"],
+)
+async def delete_schedule(call: Call, name: str) -> Reply[SuccessResponse]:
+    """Delete a schedule. Tasks that the schedule has already submitted are kept."""
+    return succeeded(await call.service.propose(DeleteSchedule(name)))
+
+
+@resource.route(
+    "POST",
+    "/{name}/pause",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(PAUSE),
+    problems=["schedule_unknown"],
+)
+async def pause_schedule(call: Call, name: str, body: Members) -> Reply[ScheduleResponse]:
+    """Pause a schedule: it submits no tasks."""
+    return await _changed(call, PauseSchedule(name, body.get(NOTE, None)))
+
+
+@resource.route(
+    "POST",
+    "/{name}/resume",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+    problems=["schedule_unknown"],
+)
+async def resume_schedule(call: Call, name: str) -> Reply[ScheduleResponse]:
+    """Resume a paused schedule."""
+    return await _changed(call, ResumeSchedule(name))
+
+
+@resource.route(
+    "POST",
+    "/{name}/run",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    body=members_of(RUN),
+    statuses=[201, 200],
+    problems=["schedule_unknown", "id_conflict", "cluster_full", "queue_full"],
+    response_headers=LOCATION,
+)
+async def run_schedule(call: Call, name: str, body: Members) -> Reply[SubmittedTaskResponse]:
+    """Submit a task of a schedule now, even if the schedule is paused."""
+    committed = await call.service.propose(RunSchedule(name, body.get(RUN_ID, "") or new_id()))
+    return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    counts = service.replica.machine.answer(CountSchedules())
+    by_status = {"active": counts.active, "paused": counts.paused}
+    return [
+        metrics.gauges("schedules", "Schedules by status.", "status", by_status),
+        metrics.counters(
+            "schedule_moments",
+            "Number of scheduled runs, by outcome: submitted, missed (during an outage or a "
+            "pause), or skipped (because an earlier task had not ended).",
+            "outcome",
+            {
+                "submitted": counts.submitted_ever,
+                "missed": counts.missed_ever,
+                "skipped": counts.skipped_ever,
+            },
+        ),
+    ]
+
+
+async def _changed(
+    call: Call, command: Command[ScheduleChanged | Refused]
+) -> Reply[ScheduleResponse]:
+    committed = await call.service.propose(command)
+    name, headers = committed.reply.name, write_headers(committed)
+    view = (await call.service.read_after(GetSchedule(name), committed.index)).value
+    return Reply(await _shown(known(view, "schedule", name, headers)), headers=headers)
+
+
+def _change(*, is_new: bool, is_unchanged: bool) -> _Change:
+    return {"change": "created" if is_new else "none" if is_unchanged else "updated"}
+
+
+def _ended(command: PutSchedule) -> ScheduleView:
+    """The schedule of *command*, without any past or future tasks."""
+    return ScheduleView(
+        name=command.name,
+        definition=command.definition,
+        queue=command.definition.kind.queue,
+        is_paused=False,
+        note=None,
+        after_ms=0,
+        moments=(),
+        is_last_known=True,
+        queued_ms=None,
+        backlog=0,
+        last=None,
+        submitted=0,
+        missed=0,
+        skipped=0,
+    )
+
+
+def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSchedule:
+    """Return *command*, with the stored schedule's payload if both decode to the same data.
+
+    The state machine compares payloads as bytes. Without this step, the same data would look like a
+    change when it is sent first as JSON and then as msgpack.
+    """
+    new, old = command.definition, existing.definition
+    if new.payload == old.payload or not is_same(
+        decode_stored(old.payload, old.kind.content_type),
+        decode_stored(new.payload, new.kind.content_type),
+    ):
+        return command
+    kind = new.kind._replace(content_type=old.kind.content_type)
+    return replace(command, definition=new._replace(payload=old.payload, kind=kind))
+
+
+async def _shown(view: ScheduleView) -> ScheduleResponse:
+    if _is_unplanned(view):
+        return await aside(_schedule, view)
+    return _schedule(view)
+
+
+async def _all_shown(views: Sequence[ScheduleView]) -> list[ScheduleResponse]:
+    shown = []
+    for view in views:
+        await turns.next_step()
+        shown.append(await _shown(view))
+    return shown
+
+
+def _schedule(view: ScheduleView) -> ScheduleResponse:
+    """A schedule as clients get it."""
+    definition, last = view.definition, view.last
+    timing = definition.timing
+    return {
+        "name": view.name,
+        "cron": timing.cron[0] if len(timing.cron) == 1 else list(timing.cron) or None,
+        "every": number(timing.every_ms),
+        "timezone": timing.timezone,
+        "task": _task(definition),
+        "overlap": definition.overlap.value,
+        "catch_up": definition.catch_up.value,
+        "jitter": number(definition.jitter_ms),
+        "starts_at": timestamps.written(timing.starts_at_ms),
+        "ends_at": timestamps.written(timing.ends_at_ms),
+        "paused": view.is_paused,
+        "note": view.note,
+        "next": [timestamps.written(moment_ms) for moment_ms in _next(view)],
+        "queued": timestamps.written(view.queued_ms),
+        "backlog": view.backlog,
+        "last": last
+        and {
+            "at": timestamps.written(last.moment_ms),
+            "task_id": last.task_id,
+            "status": last.status or GONE,
+        },
+        "submitted": view.submitted,
+        "missed": view.missed,
+        "skipped": view.skipped,
+    }
+
+
+def _task(definition: Definition) -> dict[str, object]:
+    """The task, without the options that were omitted."""
+    kind = definition.kind
+    data = Stored(definition.payload, kind.content_type)
+    return {"type": kind.type, "data": data, **task_options.given(definition)}
+
+
+def _is_unplanned(view: ScheduleView) -> bool:
+    """Whether `_schedule` must compute the next due times, which can take 20 ms."""
+    return not (view.is_paused or view.moments or view.is_last_known)
+
+
+def _next(view: ScheduleView) -> Sequence[int]:
+    """The next due times. If the leader has not computed them yet, this node computes them."""
+    if not _is_unplanned(view):
+        return () if view.is_paused else view.moments[:NEXT_SHOWN]
+    try:
+        found: Iterable[int] = moments(view.definition.timing, after_ms=view.after_ms)
+        return tuple(islice(found, NEXT_SHOWN))
+    except ValueError:  # This host does not know the time zone.
+        return ()

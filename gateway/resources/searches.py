@@ -1,0 +1,502 @@
+"""`/tasks` by filters: lists of tasks, groups of failures, and actions on many tasks.
+
+The node that receives the request searches its own state, in steps of a few milliseconds. After
+each step, all searches pause for as long as the step took, so that the node can do other work. A
+page has as many tasks as requested, or fewer if the response would be too large.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Annotated, NamedTuple, TypedDict, TypeVar
+
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.event_queries import GetEventSpan
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.operations.bulk_operations import FILTERS_FROM
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.searches.failures import (
+    FAILURE_STEP_MS,
+    FailureGroup,
+    ListFailures,
+    joined,
+)
+from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
+from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import workers
+from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.task_options import OPTIONS, check_name, check_tenant, check_type
+from quorate.gateway.resources.task_responses import TaskResponse, shown_task, tasks_fitting
+from quorate.gateway.schema import field_types, queries, timestamps
+from quorate.gateway.schema.field_types import Check, Schema
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import FRESH, QueryParser, Reading
+from quorate.gateway.schema.resource import LOCATION, OWN_QUEUES, Resource, Route, RouteHandler
+from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
+from quorate.gateway.schema.responses import Count, Cursor, Id, Keywords, Named, Reply, Time
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import BodyParser, Call
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import new_id, wall_ms
+
+A = TypeVar("A")
+P = TypeVar("P", TaskPage, DeadPage)
+
+resource = Resource("/tasks")
+
+PAGE_SECONDS = 2.0  # After this time, a page is returned even if it is not full.
+SEARCH_SECONDS = 60.0  # Time limit for requests that have to examine all tasks.
+# Pages with a higher `limit` than this are built one at a time. Building thirty of them at once
+# would block the event loop for a second.
+LIMIT_SMALL = 100
+
+# Filters: parameters in the query of a list, and fields in the body of an action.
+
+META_ENTRIES_MAX = 16
+TEXT_CHARACTERS_MAX = 1_024
+STATUSES: Mapping[str, TaskStatus] = {status.value: status for status in TaskStatus}
+_META_PREFIX = "meta."
+_PLUS_LOST = re.compile(r" (\d\d:\d\d)$")
+
+_check_pairs = field_types.string_map(
+    entries_max=META_ENTRIES_MAX, name_characters_max=256, characters_max=1_024
+)
+
+
+def _check_date() -> Check[int]:
+    """A time, or a day such as 2030-01-31, which means the start of that day in UTC."""
+
+    def read(value: object) -> int:
+        if isinstance(value, str):
+            day_ms = timestamps.parse_day(value)
+            if day_ms is not None:
+                return day_ms
+            # URL decoding turns an unescaped + into a space. Restore the + in offsets like +01:00.
+            value = _PLUS_LOST.sub(r"+\1", value)
+        return field_types.instant(value)
+
+    day = {"type": "string", "format": "date"}
+    return Check(read, {"anyOf": [field_types.instant.schema, day]})
+
+
+def _check_parameters() -> Check[tuple[tuple[str, str], ...]]:
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if not isinstance(value, dict):
+            raise field_types.refused("must be given as meta.NAME=value")
+        return _check_pairs(value)
+
+    text = {"type": "string", "maxLength": 1_024}
+    schema = {
+        "type": "object",
+        "patternProperties": {r"^meta\.[A-Za-z0-9_.-]{1,256}$": text},
+        "additionalProperties": False,
+        "maxProperties": META_ENTRIES_MAX,
+    }
+    return Check(read, schema)
+
+
+def _check_members() -> Check[tuple[tuple[str, str], ...]]:
+    def read(value: object) -> tuple[tuple[str, str], ...]:
+        if value == {}:
+            raise field_types.refused("must have at least one member")
+        return _check_pairs(value)
+
+    return Check(read, {**_check_pairs.schema, "minProperties": 1})
+
+
+STATUS = Field("status", field_types.one_of(STATUSES), "Filter by status.")
+QUEUE = Field("queue", check_name, "Filter by queue.")
+TYPE = Field("type", check_type, "Filter by task type.")
+WORKER = Field(
+    "worker", field_types.uuid, "Filter by the worker that runs the task, or ran it last."
+)
+CODE_VERSION = Field(
+    "code_version",
+    workers.CODE_VERSION.check,
+    "Filter by the version of the code that runs the task, or ran it last.",
+)
+CREATED_AFTER = Field("created_after", _check_date(), "Only tasks submitted at this time or later.")
+CREATED_BEFORE = Field("created_before", _check_date(), "Only tasks submitted before this time.")
+FINISHED_AFTER = Field(
+    "finished_after", _check_date(), "Only tasks that ended at this time or later."
+)
+FINISHED_BEFORE = Field("finished_before", _check_date(), "Only tasks that ended before this time.")
+META = Field("meta", _check_members(), "Only tasks whose `meta` has all these members.")
+META_PARAMETERS = Field(
+    "meta",
+    _check_parameters(),
+    "`meta.NAME=value`: only tasks whose `meta` has this member. Can be given for several names.",
+)
+TEXT = Field(
+    "text",
+    field_types.text(characters_max=TEXT_CHARACTERS_MAX),
+    "Only tasks with this text in their data, result or error. Case matters.",
+)
+ERROR = Field(
+    "error",
+    field_types.text(characters_min=0, characters_max=TEXT_CHARACTERS_MAX),
+    "Only tasks whose error has the same first line as this text. The comparison ignores quoted"
+    " text and words with digits.",
+)
+_DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
+SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
+TENANT = Field("tenant", check_tenant, "Only tasks of this tenant.")
+KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
+_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY)
+WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
+PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
+# The fields in the body of an action.
+_MEMBERS = (*_RELATED, *_DATES, META, TEXT, ERROR)
+
+
+def _parameters(query: Mapping[str, object]) -> dict[str, object]:
+    """Return *query* with its `meta.NAME` parameters merged into a single `meta` object."""
+    others = {name: text for name, text in query.items() if not name.startswith(_META_PREFIX)}
+    if len(others) == len(query):
+        return others
+    meta = {
+        name.removeprefix(_META_PREFIX): text for name, text in query.items() if name not in others
+    }
+    return {**others, META.name: meta}
+
+
+def _filter_of(members: Members) -> TaskFilter:
+    """The filter that a query or body describes."""
+    error = members.get(ERROR, None)
+    return TaskFilter(
+        status=members.get(STATUS, None),
+        queue=members.get(QUEUE, None),
+        type=members.get(TYPE, None),
+        worker_id=members.get(WORKER, None),
+        created_from_ms=members.get(CREATED_AFTER, None),
+        created_before_ms=members.get(CREATED_BEFORE, None),
+        finished_from_ms=members.get(FINISHED_AFTER, None),
+        finished_before_ms=members.get(FINISHED_BEFORE, None),
+        meta=members.get(META, ()),
+        text=members.get(TEXT, None),
+        error=None if error is None else pattern_of(error),
+        code_version=members.get(CODE_VERSION, None),
+        schedule=members.get(SCHEDULE, None),
+        tenant=members.get(TENANT, None),
+        key=members.get(KEY, None),
+    )
+
+
+# Lists.
+
+PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
+# `parent` is reserved by the public API; this version does not support it.
+_TASKS_QUERY = queries.query_shape(*PARAMETERS, *PAGING.fields, unserved=frozenset({"parent"}))
+_FAILURES_QUERY = queries.query_shape(*WITHOUT_STATUS, queries.LIMIT, *queries.FRESHNESS)
+
+
+def _listing_of(query: Mapping[str, object]) -> tuple[ListTasks, Reading]:
+    members = _TASKS_QUERY.parse(_parameters(query))
+    limit, cursor, reading = PAGING.request_of(members)
+    return ListTasks(_filter_of(members), limit, cursor), reading
+
+
+LISTING = QueryParser(_TASKS_QUERY, _listing_of)
+FAILURE_LISTING = QueryParser(
+    _FAILURES_QUERY, lambda query: _FAILURES_QUERY.parse(_parameters(query))
+)
+
+
+class TaskPageResponse(TypedDict):
+    tasks: list[TaskResponse]
+    count: Count
+    next: Cursor
+
+
+class _ShownFailures(TypedDict):
+    type: str
+    error: Annotated[
+        str,
+        "First line of the group's error messages, 256 characters at most. If the lines differ, "
+        "`…` replaces quoted text and words with digits.",
+    ]
+    count: Count
+    first_at: Time
+    last_at: Time
+    last_task_id: Id
+    steps: Annotated[list[Count], "Number of failed tasks in each interval of `step_seconds`."]
+
+
+class FailuresResponse(TypedDict):
+    failures: list[_ShownFailures]
+    count: Count
+    others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
+    until: Annotated[Time, "End of the last interval in `steps`."]
+    step_seconds: Count
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=LISTING)
+async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[TaskPageResponse]:
+    """List tasks, newest first."""
+    query, reading = listing
+    answered = await _found(call.service, query, reading)
+    tasks = await turns.each(shown_task, answered.value.tasks)
+    return Reply(
+        {"tasks": tasks, "count": len(tasks), "next": PAGING.written(answered.value.next)},
+        headers=read_headers(answered, reading),
+    )
+
+
+@resource.get("/failures", roles=READ, scope=OWN_QUEUES, query=FAILURE_LISTING)
+async def list_failures(call: Call, members: Members) -> Reply[FailuresResponse]:
+    """Group failed tasks by type and error, newest first."""
+    limit, reading = queries.limit_of(members), queries.reading_of(members)
+    until_ms = (wall_ms() // FAILURE_STEP_MS + 1) * FAILURE_STEP_MS
+    query = ListFailures(_filter_of(members)._replace(status=TaskStatus.FAILED), until_ms=until_ms)
+    until = _end_of_search()
+    answered = await call.service.read(query, reading)
+    groups: dict[tuple[str, str], FailureGroup] = {}
+    others = 0
+    while True:
+        for group in answered.value.groups:
+            key = group.type, group.pattern
+            if key in groups:
+                groups[key] = joined(groups[key], group)
+            elif len(groups) < limit:
+                groups[key] = group
+            else:
+                others += group.failures
+        if answered.value.next is None:
+            break
+        query = replace(query, cursor=answered.value.next)
+        answered = await _next(call.service, query, answered.index, until)
+    failures = [_shown_group(group) for group in groups.values()]
+    listed: FailuresResponse = {
+        "failures": failures,
+        "count": len(failures),
+        "others": others,
+        "until": timestamps.written(until_ms),
+        "step_seconds": FAILURE_STEP_MS // 1000,
+    }
+    return Reply(listed, headers=read_headers(answered, reading))
+
+
+def _shown_group(view: FailureGroup) -> _ShownFailures:
+    """Failed tasks of one type whose errors have the same pattern."""
+    return {
+        "type": view.type,
+        "error": view.error,
+        "count": view.failures,
+        "first_at": timestamps.written(view.first_ms),
+        "last_at": timestamps.written(view.last_ms),
+        "last_task_id": view.task_id,
+        "steps": list(view.steps),
+    }
+
+
+async def page(
+    service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
+) -> Answered[P]:
+    """Run the query `ask(limit)`. Return fewer tasks if the response would be too large."""
+    if limit <= LIMIT_SMALL:
+        return await _page(service, ask, limit, reading)
+    # Wait until this node's state is fresh enough before taking the lock.
+    readable = await service.read(GetEventSpan(), reading)
+    async with service.large_pages:
+        return await _page(service, ask, limit, Reading(Consistency.STALE, readable.index))
+
+
+async def _page(
+    service: Service, ask: Callable[[int], Query[P]], limit: int, reading: Reading
+) -> Answered[P]:
+    answered = await service.read(ask(limit), reading)
+    tasks = answered.value.tasks
+    count = tasks_fitting(tasks, ANSWER_BYTES_MAX)
+    return answered if count == len(tasks) else await service.read(ask(count), reading)
+
+
+async def _found(service: Service, query: ListTasks, reading: Reading) -> Answered[TaskPage]:
+    """Search until the page is full, no tasks are left, or `PAGE_SECONDS` have passed."""
+    until = asyncio.get_running_loop().time() + PAGE_SECONDS
+    answered = await page(service, lambda limit: replace(query, limit=limit), query.limit, reading)
+    tasks, following = answered.value
+    while following is not None and len(tasks) < query.limit and _is_before(until):
+        more = replace(query, limit=query.limit - len(tasks), cursor=following)
+        answered = await _next(service, more, answered.index, until + SEARCH_SECONDS)
+        found = answered.value.tasks
+        fitting = tasks_fitting((*tasks, *found), ANSWER_BYTES_MAX) if found else len(tasks)
+        if fitting < len(tasks) + len(found):
+            if fitting > len(tasks):
+                more = replace(more, limit=fitting - len(tasks))
+                answered = await service.read(more, Reading(Consistency.STALE, answered.index))
+                tasks, following = (*tasks, *answered.value.tasks), answered.value.next
+            break
+        tasks, following = (*tasks, *found), answered.value.next
+    return replace(answered, value=TaskPage(tasks, following))
+
+
+# Actions.
+
+ALL = Field(
+    "all", field_types.boolean, "Instead of filters: `true` selects all tasks.", default=False
+)
+DRY_RUN = Field(
+    "dry_run",
+    field_types.boolean,
+    "Change nothing, and return how many tasks would be changed.",
+    default=False,
+)
+OPERATION_ID = Field(
+    "id",
+    field_types.uuid,
+    "A UUID of your choice for the operation; with it, the request can be repeated safely.",
+)
+
+
+class _Action(NamedTuple):
+    """An action on many tasks. In a dry run, these tasks are only counted."""
+
+    command: ActOnTasks
+    is_dry_run: bool
+
+
+class _Matching(TypedDict):
+    matching: Annotated[Count, "With `dry_run`: how many tasks would change."]
+
+
+ActionResponse = Annotated[
+    StartedResponse | _Matching,
+    Named("TaskActionStarted"),
+    Keywords(oneOf=[{"required": ["operation"]}, {"required": ["matching"]}]),
+]
+
+
+def _action_shape(name: str, *statuses: TaskStatus) -> Shape:
+    """Build the request schema for a bulk action on tasks with these *statuses*.
+
+    The body must contain either filters or `all`.
+    """
+    status = field_types.one_of({status.value: status for status in statuses})
+    fields = (Field(STATUS.name, status, STATUS.says), *_MEMBERS)
+    some = {"anyOf": [{"required": [field.name]} for field in fields]}
+    rule: Schema = {
+        "oneOf": [
+            {**some, "properties": {ALL.name: {"const": False}}},
+            {"not": some, "required": [ALL.name], "properties": {ALL.name: {"const": True}}},
+        ]
+    }
+    return Shape(name, *fields, ALL, DRY_RUN, OPERATION_ID, rule=rule)
+
+
+def _action_of(members: Members, kind: OperationKind) -> _Action:
+    """Check the filters of an action. A retry without a `status` applies to failed tasks only."""
+    wanted = _filter_of(members)
+    if members[ALL] and wanted != ANY_TASK:
+        members.refuse(ALL.name, "cannot be combined with filters")
+    elif not members[ALL] and wanted == ANY_TASK and not members.has_mistakes:
+        members.refuse("", 'give at least one filter, or "all": true for all tasks')
+    members.close()
+    if kind is OperationKind.RETRY and wanted.status is None:
+        wanted = wanted._replace(status=TaskStatus.FAILED)
+    operation_id = members.get(OPERATION_ID, "") or new_id()
+    return _Action(ActOnTasks(operation_id, kind, wanted), members[DRY_RUN])
+
+
+def _action_route(
+    path: str, kind: OperationKind, shape: Shape
+) -> Callable[[RouteHandler[_Action]], Route]:
+    """Declare the route of an action. An omitted body gets the error that asks for a filter."""
+    parser = BodyParser(
+        shape, lambda body: _action_of(shape.read(body.value), kind), reads_empty=True
+    )
+    return resource.route(
+        "POST",
+        path,
+        roles=OPERATE,
+        scope=OWN_QUEUES,
+        retry=RetrySafety.IF_NAMED,
+        body=parser,
+        statuses=[202, 200],
+        problems=["upgrade_pending", "operation_conflict", "operations_full"],
+        response_headers=LOCATION,
+    )
+
+
+_RETRY = _action_shape("TaskRetry", TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+_CANCELLATION = _action_shape("TaskCancellation", *(s for s in TaskStatus if not s.is_final))
+_DELETION = _action_shape("TaskDeletion", *(s for s in TaskStatus if s != TaskStatus.PROCESSING))
+
+
+@_action_route("/retry", OperationKind.RETRY, _RETRY)
+async def retry_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+    """Retry the failed tasks that match the filters. To retry cancelled or expired tasks, set
+    `status`.
+    """
+    return await _act(call, action)
+
+
+@_action_route("/cancel", OperationKind.CANCEL, _CANCELLATION)
+async def cancel_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+    """Cancel the unfinished tasks that match the filters."""
+    return await _act(call, action)
+
+
+@_action_route("/delete", OperationKind.DELETE, _DELETION)
+async def delete_tasks(call: Call, action: _Action) -> Reply[ActionResponse]:
+    """Permanently delete the tasks that match the filters, except running tasks."""
+    return await _act(call, action)
+
+
+async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
+    """Start the operation. A dry run only counts its tasks, which works under all rules."""
+    command, is_dry_run = action
+    if is_dry_run:
+        return await _count(call.service, CountTasks(command.action, command.filter))
+    await call.service.check_rules(FILTERS_FROM, "this action")
+    return await started(call, command)
+
+
+async def _count(service: Service, query: CountTasks) -> Reply[_Matching]:
+    until = _end_of_search()
+    answered = await service.read(query, FRESH)
+    matching = answered.value.matching
+    while answered.value.next is not None:
+        query = replace(query, cursor=answered.value.next)
+        answered = await _next(service, query, answered.index, until)
+        matching += answered.value.matching
+    return Reply({"matching": matching}, headers=read_headers(answered))
+
+
+# The steps of a search.
+
+
+async def _next(service: Service, query: Query[A], index: int, until: float) -> Answered[A]:
+    """Run the next step of a search, then pause for as long as the step took.
+
+    Raises:
+        Problem: the search has taken too long, or the node is stopping.
+    """
+    clock = asyncio.get_running_loop()
+    async with service.searching:
+        if service.is_stopping:
+            raise Problem("stopping", "the node is stopping: use another node")
+        began = clock.time()
+        if began > until:
+            detail = f"the search did not finish within {SEARCH_SECONDS:g} s: use more filters"
+            raise Problem("overloaded", detail)
+        answered = await service.read(query, Reading(Consistency.STALE, index))
+        await asyncio.sleep(clock.time() - began)
+    return answered
+
+
+def _end_of_search() -> float:
+    return asyncio.get_running_loop().time() + SEARCH_SECONDS
+
+
+def _is_before(until: float) -> bool:
+    return asyncio.get_running_loop().time() < until

@@ -1,0 +1,193 @@
+"""A task as clients get it.
+
+The command line imports this module, so it must not import the server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any, Literal, TypedDict, cast
+
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import PRIORITY_MAX, UniqueAmong
+from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.gateway.resources import task_options
+from quorate.gateway.schema import timestamps, trace_context
+from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, stored_bytes
+from quorate.gateway.schema.responses import (
+    Count,
+    Id,
+    Keywords,
+    LeaseToken,
+    Named,
+    Seconds,
+    Status,
+    Time,
+    one_of,
+    stored,
+)
+from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
+
+GONE = "gone"  # The status of a task that was removed.
+
+# The reasons why a pending task does not run.
+_REASONS = (
+    "paused",
+    "worker",
+    "key",
+    "earlier_run",
+    "queue",
+    "tenant",
+    "rate",
+    "free_worker",
+    "slot",
+)
+_WaitingFor = (
+    Annotated[str, one_of(_REASONS)]
+    | Annotated[str, Keywords(pattern="^limit:"), "`limit:` and a limit name."]
+)
+StatusOrGone = Annotated[str, one_of([*TaskStatus, GONE])]
+
+
+class _ShownBackoff(TypedDict):
+    initial: Seconds
+    multiplier: Seconds
+    max: Seconds
+    jitter: Seconds
+
+
+class _ShownException(TypedDict):
+    attempt: Count
+    lease_token: LeaseToken
+    code_version: str | None
+    type: str | None
+    traceback: str | None
+    attributes: Annotated[object, Keywords(type="object")]
+
+
+class ReturnedOptions(TypedDict):
+    """The options that are shown with a task. A test compares them with the table of options."""
+
+    queue: str
+    priority: Annotated[Count, Keywords(maximum=PRIORITY_MAX)]
+    max_attempts: Count
+    backoff: _ShownBackoff
+    timeout: Seconds | None
+    ttl: Seconds | None
+    retention: Seconds
+    requires: list[str]
+    meta: dict[str, str]
+    key: str | None
+    key_on_failure: Literal["continue", "hold"] | None
+    tenant: str | None
+    limits: dict[str, Count]
+    unique: Annotated[str, one_of([UniqueAmong.WAITING, UniqueAmong.UNFINISHED])] | Seconds | None
+
+
+class _TaskIdentity(TypedDict):
+    id: Id
+    type: str
+    data: object
+
+
+class TaskResponse(_TaskIdentity, ReturnedOptions):
+    status: Status
+    attempts: Count
+    deliveries: Count
+    traceparent: str | None
+    tracestate: str | None
+    submitted_by: str | None
+    created_at: Time
+    run_at: Time | None
+    started_at: Time | None
+    finished_at: Time | None
+    retry_at: Time | None
+    worker_id: Id | None
+    code_version: Annotated[
+        str | None, "Version of the code that ran the task last, if its worker stated it."
+    ]
+    lease_token: LeaseToken | None
+    progress: object
+    result: object
+    error: str | None
+    exceptions: Annotated[
+        list[_ShownException],
+        "The exceptions of the last ten failed attempts, oldest first, if their workers reported "
+        "them. A manual retry clears this list.",
+    ]
+    cancel_requested: bool
+    waiting_for: _WaitingFor | None
+    waiting_detail: str | None
+    schedule: Annotated[str | None, "The schedule that submitted the task."]
+
+
+class BriefTask(TypedDict):
+    id: Id
+    status: Status
+
+
+# A write returns the whole task, or only its id and status if reading it back fails.
+MovedTaskResponse = Annotated[TaskResponse | BriefTask, Named("MovedTask")]
+
+
+def shown_task(view: TaskView) -> TaskResponse:
+    """A task as clients get it. Fields that do not apply are null, never absent."""
+    parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
+    return {
+        "id": view.id,
+        "type": view.type,
+        "data": Stored(view.payload, view.content_type),
+        "status": view.status.value,
+        "attempts": view.attempts,
+        "deliveries": view.deliveries,
+        **cast("ReturnedOptions", task_options.returned(view)),
+        "traceparent": parent,
+        "tracestate": state,
+        "submitted_by": view.submitted_by,
+        "created_at": timestamps.written(view.created_at_ms),
+        "run_at": timestamps.written(view.run_at_ms),
+        "started_at": timestamps.written(view.started_at_ms),
+        "finished_at": timestamps.written(view.finished_at_ms),
+        "retry_at": timestamps.written(view.retry_at_ms),
+        "worker_id": view.worker_id,
+        "code_version": view.code_version,
+        "lease_token": view.lease_token,
+        "progress": stored(view.progress, view.progress_content_type),
+        "result": stored(view.result, view.result_content_type),
+        "error": view.error,
+        "exceptions": [_exception(*each) for each in view.exceptions],
+        "cancel_requested": view.cancel_requested,
+        "waiting_for": view.waiting_for,
+        "waiting_detail": view.waiting_detail,
+        "schedule": view.schedule,
+    }
+
+
+def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
+    """Count how many *tasks*, taken in order, fit into *bytes_max*. One task always fits."""
+    return fitting_count(map(_task_bytes_max, tasks), bytes_max)
+
+
+def _exception(
+    attempt: int, lease_token: int, description: bytes, code_version: str | None
+) -> _ShownException:
+    """The exception of a failed attempt. Fields that its worker omitted are null or empty."""
+    described: Any = decode_stored(description, Format.MSGPACK)
+    return {
+        "attempt": attempt,
+        "lease_token": lease_token,
+        "code_version": code_version,
+        "type": described.get("type"),
+        "traceback": described.get("traceback"),
+        "attributes": Stored(pack(described.get("attributes", {})), Format.MSGPACK),
+    }
+
+
+def _task_bytes_max(task: TaskView) -> int:
+    exceptions = [description for _, _, description, _ in task.exceptions]
+    stored = (task.payload, task.progress, task.result, *exceptions)
+    return (
+        AROUND_BYTES_MAX
+        + len(pack((task.kind, task.extras, task.error, task.waiting_detail)))
+        + sum(map(stored_bytes, stored))
+    )

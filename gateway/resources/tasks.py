@@ -1,0 +1,506 @@
+"""`/tasks`: submit tasks, and read, cancel or retry one of them.
+
+`searches.py` has the routes for many tasks, and `attempts.py` those of the worker that runs a task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Awaitable, Iterable, Iterator
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+
+from multidict import CIMultiDict
+from prometheus_client.core import Metric
+
+from quorate.cluster.errors import EntriesGone, QuorateError
+from quorate.cluster.results import Answered, Committed, Consistency
+from quorate.cluster.state_machine.commands import Command, Refusal, Refused
+from quorate.cluster.state_machine.events import EVENT_KINDS
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
+from quorate.cluster.state_machine.records.sizes import KEY_BYTES
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Cancel,
+    Retry,
+    Submit,
+    Submitted,
+    SubmittedTask,
+)
+from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
+from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
+from quorate.gateway.access.scopes import unknown_task
+from quorate.gateway.resources import submissions
+from quorate.gateway.resources.task_options import SUBMISSION, rules_needed
+from quorate.gateway.resources.task_responses import (
+    GONE,
+    BriefTask,
+    MovedTaskResponse,
+    StatusOrGone,
+    TaskResponse,
+    shown_task,
+)
+from quorate.gateway.schema import field_types, metrics, openapi, positions, queries
+from quorate.gateway.schema.field_types import Schema
+from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.preferences import MINIMAL
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
+from quorate.gateway.schema.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, path_id
+from quorate.gateway.schema.responses import (
+    ClusterTime,
+    Count,
+    Id,
+    LeaseToken,
+    Named,
+    Reply,
+    Seconds,
+    Status,
+    one_of,
+)
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Body, BodyParser, Call, Handler
+from quorate.gateway.server.service import Service
+from quorate.gateway.tracing.active import active
+from quorate.gateway.wire.encoding import decode_stored, is_same
+from quorate.gateway.wire.offload import aside
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import Spans
+
+TASK_ID = path_id("task_unknown")
+
+resource = Resource("/tasks", key=TASK_ID)
+
+# Submitting.
+
+_SUBMISSION_PROBLEMS = (
+    "id_conflict",
+    "idempotency_conflict",
+    "upgrade_pending",
+    "cluster_full",
+    "idempotency_full",
+    "queue_full",
+)
+_KEY_HEADER = openapi.parameter(submissions.IDEMPOTENCY_KEY, "header") | {
+    "name": submissions.HEADER
+}
+_APPLIED_PREFERENCE: Schema = {
+    "Preference-Applied": {
+        "description": "The preference from `Prefer` that was applied.",
+        "schema": {"type": "string"},
+    }
+}
+_PREFER: Schema = {
+    "name": "Prefer",
+    "in": "header",
+    "required": False,
+    "description": "`return=minimal`: respond with the id and status only. `wait=2`: respond"
+    " within two seconds, even if there is no leader (RFC 7240).",
+    "schema": {"type": "string"},
+}
+
+
+class _Receipt(TypedDict):
+    success: Literal[True]
+    task_id: Id
+    duplicate: NotRequired[Annotated[Literal[True], "The task had already been submitted."]]
+
+
+class _TaskWithReceipt(TaskResponse, _Receipt):
+    pass
+
+
+class StatusWithReceipt(_Receipt):
+    id: Id
+    status: Annotated[
+        StatusOrGone, "`gone`: the task was removed, but its idempotency key is still known."
+    ]
+
+
+SubmittedTaskResponse = Annotated[_TaskWithReceipt | StatusWithReceipt, Named("SubmittedTask")]
+
+
+class TaskIdsResponse(TypedDict):
+    task_ids: list[Id]
+    count: Count
+
+
+def _task_of(body: Body) -> NewTask:
+    headers, service = body.call.headers, body.call.service
+    return submissions.new_task(
+        body.value, headers, service.defaults, body.written_in, rules=service.rules
+    )
+
+
+def _tasks_of(body: Body) -> tuple[NewTask, ...]:
+    headers, service = body.call.headers, body.call.service
+    return submissions.new_tasks(
+        body.value, headers, service.defaults, body.written_in, rules=service.rules
+    )
+
+
+def _traced(handler: Handler) -> Handler:
+    """Record a span for each call of *handler*, which commits submissions."""
+
+    @functools.wraps(handler)
+    def answer(call: Call) -> Awaitable[Reply[Any]]:
+        spans = active()
+        return handler(call) if spans is None else _recorded(spans, handler, call)
+
+    return answer
+
+
+async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
+    with spans.commit(call.headers, call.service.node_id) as commit:
+        if commit.headers:
+            call.headers = headers = CIMultiDict(call.headers)
+            headers.update(commit.headers)
+        reply = await handler(call)
+        commit.describe(reply.value, reply.headers.get("Quorate-Applied-Index"))
+        return reply
+
+
+@resource.route(
+    "POST",
+    "",
+    roles=SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    body=BodyParser(SUBMISSION, _task_of),
+    statuses=[201, 200],
+    problems=_SUBMISSION_PROBLEMS,
+    request_headers=[_KEY_HEADER, _PREFER],
+    response_headers={**LOCATION, **_APPLIED_PREFERENCE},
+    wrapper=_traced,
+)
+async def submit(call: Call, new: NewTask) -> Reply[SubmittedTaskResponse]:
+    """Submit a task.
+
+    The status is 201 for a new task. It is 200 if the same body was already submitted with this id
+    or idempotency key.
+    """
+    committed = await _submitted(call.service, (new,))
+    submitted = committed.reply.tasks[0]
+    return await submitted_reply(call, submitted, committed.index, write_headers(committed))
+
+
+@resource.route(
+    "POST",
+    "/batch",
+    roles=SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_ALL_NAMED,
+    body=BodyParser(submissions.BATCH, _tasks_of, many=submissions.TASKS.name),
+    statuses=[201],
+    problems=_SUBMISSION_PROBLEMS,
+    wrapper=_traced,
+)
+async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[TaskIdsResponse]:
+    """Submit up to 1,000 tasks; either all are accepted or none."""
+    committed = await _submitted(call.service, tasks)
+    task_ids = [submitted.task_id for submitted in committed.reply.tasks]
+    return Reply({"task_ids": task_ids, "count": len(task_ids)}, 201, write_headers(committed))
+
+
+async def submitted_reply(
+    call: Call, submitted: SubmittedTask, index: int, headers: dict[str, str]
+) -> Reply[SubmittedTaskResponse]:
+    """Build the response to the submission of one task. *index* is the submission's log index."""
+    task_id, status = submitted.task_id, 200 if submitted.is_duplicate else 201
+    headers = {**headers, "Location": f"/tasks/{task_id}"}
+    receipt: _Receipt = {"success": True, "task_id": task_id}
+    if submitted.is_duplicate:
+        receipt["duplicate"] = True
+    if MINIMAL in call.headers.get("prefer", ""):
+        headers["Preference-Applied"] = MINIMAL
+    elif (view := await task_after(call, index, task_id)) is not None:
+        whole: _TaskWithReceipt = {**shown_task(view), **receipt}
+        return Reply(whole, status, headers)
+    brief: StatusWithReceipt = {"id": task_id, "status": str(submitted.status or GONE), **receipt}
+    return Reply(brief, status, headers)
+
+
+async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
+    """Submit the tasks. Equal data in another encoding counts as the same data."""
+    if needed := rules_needed(tasks, service.rules):
+        await service.check_rules(*needed)
+    try:
+        return await service.propose(Submit(tasks))
+    except Problem as problem:
+        if problem.code != Refusal.ID_CONFLICT:
+            raise
+        existing = [(await service.read(GetTask(new.id), STALE)).value for new in tasks]
+        as_known = await aside(_as_known, tasks, existing)
+        if as_known == tasks:
+            raise
+    return await service.propose(Submit(as_known))
+
+
+class _Data(NamedTuple):
+    """A task's data in encoded form."""
+
+    payload: bytes
+    content_type: str
+
+
+def _as_known(tasks: Iterable[NewTask], existing: Iterable[TaskView | None]) -> tuple[NewTask, ...]:
+    """Return *tasks*, giving each resubmitted task the payload bytes of its first submission.
+
+    The state machine compares bytes, but JSON and msgpack write the same data differently. So a
+    task gets the bytes of an earlier task that has the same id and equal data. The earlier task can
+    be in *existing* or in this batch.
+    """
+    first = {
+        view.id: _Data(view.payload, view.content_type) for view in existing if view is not None
+    }
+    return tuple(_as_first(new, first) for new in tasks)
+
+
+def _as_first(new: NewTask, first: dict[str, _Data]) -> NewTask:
+    own = _Data(new.payload, new.kind.content_type)
+    data = first.setdefault(new.id, own)
+    if data == own or not is_same(decode_stored(*data), decode_stored(*own)):
+        return new
+    kind = new.kind._replace(content_type=data.content_type)
+    return new._replace(payload=data.payload, kind=kind)
+
+
+# One task.
+
+WAIT = Field(
+    "wait",
+    field_types.decimal_text(field_types.wait_seconds),
+    f"Seconds to wait for the task to end; {WAIT_SECONDS_MAX:g} at most.",
+    default=0,
+)
+
+
+def _wait_of(members: Members) -> tuple[float, Reading]:
+    """How long to wait for a task's end, in seconds, and how fresh the read must be."""
+    return min(members[WAIT] / 1000, WAIT_SECONDS_MAX), queries.reading_of(members)
+
+
+WAITING = queries.query_of(_wait_of, WAIT, *queries.FRESHNESS)
+
+
+class _TaskEvent(TypedDict):
+    position: str | None
+    index: Count
+    term: Count
+    time: ClusterTime
+    kind: Annotated[str, one_of(EVENT_KINDS)]
+    status: Status
+    worker_id: Id | None
+    lease_token: LeaseToken | None
+    attempt: Count | None
+    error: str | None
+
+
+class TimelineResponse(TypedDict):
+    events: list[_TaskEvent]
+    count: Count
+    dropped: Annotated[
+        Count,
+        "Number of old events that were discarded. They happened between the first and the second "
+        "item of `events`.",
+    ]
+
+
+class TaskPathResponse(TypedDict):
+    index: Annotated[Count, "Index of the log entry that contains the submission."]
+    term: Count
+    received_by: Annotated[str | None, "The node that got the request."]
+    appended_by: Annotated[str | None, "The leader that wrote the entry."]
+    commit_seconds: Annotated[
+        Seconds | None, "How long it took until a majority had the entry on disk."
+    ]
+
+
+@resource.get(
+    "/{id}", roles=READ + SUBMIT, scope=OWN_QUEUES, query=WAITING, problems=["task_unknown"]
+)
+async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Reply[TaskResponse]:
+    """Get a task, or wait until it ends."""
+    wait_seconds, reading = wait
+    answered = await _task_when_ended(call, task_id, wait_seconds, reading)
+    headers = read_headers(answered, reading)
+    return Reply(shown_task(known(answered.value, "task", task_id, headers)), headers=headers)
+
+
+@resource.get(
+    "/{id}/events", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"]
+)
+async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[TimelineResponse]:
+    """List the events of a task, oldest first."""
+    answered = await call.service.read(GetTimeline(task_id), reading)
+    headers = read_headers(answered, reading)
+    timeline = known(answered.value, "task", task_id, headers)
+    events = _shown_events(timeline, call.service.mark)
+    return Reply(
+        {"events": events, "count": len(events), "dropped": timeline.dropped}, headers=headers
+    )
+
+
+@resource.get("/{id}/path", roles=READ, scope=OWN_QUEUES, problems=["task_unknown"])
+async def get_task_path(call: Call, task_id: str) -> Reply[TaskPathResponse]:
+    """Get the nodes that handled a task's submission. Values that are not known are null.
+
+    The replicated log says which node received a submission. The leader that appended it remembers
+    for a while how long a majority took to store it.
+    """
+    timeline = (await call.service.read(GetTimeline(task_id), STALE)).value
+    submission = known(timeline, "task", task_id, {}).entries[0]
+    received_by = await _received_by(call.service, task_id, submission.index)
+    appended_by, seconds = await _committed(call.service, submission.index, submission.term)
+    path: TaskPathResponse = {
+        "index": submission.index,
+        "term": submission.term,
+        "received_by": received_by,
+        "appended_by": appended_by,
+        "commit_seconds": seconds,
+    }
+    return Reply(path)
+
+
+@resource.route(
+    "DELETE",
+    "/{id}",
+    roles=OPERATE + SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    statuses=[202],
+    problems=["task_unknown", "not_cancellable"],
+)
+async def cancel(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
+    """Cancel a task. If the task is running, its worker is told to stop it."""
+    return await moved(call, Cancel(task_id))
+
+
+@resource.route(
+    "POST",
+    "/{id}/retry",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=EMPTY_BODY,
+    statuses=[202],
+    problems=["task_unknown", "not_retryable"],
+)
+async def retry(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
+    """Retry a failed, cancelled or expired task."""
+    return await moved(call, Retry(task_id))
+
+
+async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[MovedTaskResponse]:
+    """Commit a command that changes the status of a task, and respond with the task."""
+    committed = await call.service.propose(command)
+    accepted = committed.reply
+    view = await task_after(call, committed.index, accepted.task_id)
+    brief: BriefTask = {"id": accepted.task_id, "status": str(accepted.status)}
+    return Reply(brief if view is None else shown_task(view), 202, write_headers(committed))
+
+
+async def task_after(call: Call, index: int, task_id: str) -> TaskView | None:
+    """Read the task after a write. Returns None if it is gone, or if the read takes too long.
+
+    The write has happened, so a failed read must not turn the response into an error.
+    """
+    try:
+        return (await call.service.read_after(GetTask(task_id), index)).value
+    except QuorateError:
+        return None
+
+
+async def _task_when_ended(
+    call: Call, task_id: str, wait_seconds: float, reading: Reading
+) -> Answered[TaskView | None]:
+    until = asyncio.get_running_loop().time() + wait_seconds
+    with call.service.watching.task_ending(task_id) as bell:
+        answered = await call.service.read(GetTask(task_id), reading)
+        if wait_seconds == 0 or answered.value is None or answered.value.status.is_final:
+            return answered
+        async with call.service.while_visible(GetTask(task_id), unknown_task(task_id)):
+            await bell.wait(until)
+        # Read the task again even after a timeout, so that the response shows the current progress.
+        # The first read was as fresh as requested, and this one is at least as new.
+        since = Reading(Consistency.STALE, max(answered.index, bell.index))
+        return await call.service.read(GetTask(task_id), since)
+
+
+def _shown_events(view: TaskTimeline, mark: str) -> list[_TaskEvent]:
+    """A task's events, as `/events` sends them; *mark* identifies the cluster."""
+    return [
+        {
+            "position": None if position is None else positions.written(position, mark),
+            "index": entry.index,
+            "term": entry.term,
+            "time": entry.time_ms,
+            "kind": entry.kind,
+            "status": entry.status.value,
+            "worker_id": entry.worker_id,
+            "lease_token": entry.lease_token,
+            "attempt": entry.attempt,
+            "error": entry.error,
+        }
+        for entry, position in zip(view.entries, view.positions, strict=True)
+    ]
+
+
+async def _received_by(service: Service, task_id: str, index: int) -> str | None:
+    """The node that got the request; None if this node no longer has the log entry."""
+    try:
+        entries = await aside(service.replica.entries(index, limit=1).views)
+    except EntriesGone:
+        return None
+    for command in (command for entry in entries for command in entry.commands):
+        if any(task["id"] == task_id for task in command.get("tasks", ())):
+            origin: str = command["origin"]
+            return origin.partition("/")[0]
+    return None
+
+
+async def _committed(service: Service, index: int, term: int) -> tuple[str | None, float | None]:
+    """The leader that appended the entry, and how long a majority took to store it."""
+    replica = service.replica
+    seconds = replica.commit_seconds(index)
+    if seconds is not None:
+        return replica.node_id, round(seconds, 5)
+    committed = await service.member_views.committed(index)
+    if committed is not None:
+        return committed
+    status = replica.status()
+    return (status.leader if status.term == term else None), None
+
+
+# Metrics.
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    counts = service.replica.machine.answer(GetCounts())
+    by_status = {status.value: count for status, count in counts.by_status}
+    return [
+        metrics.gauges("tasks", "Tasks by status.", "status", by_status),
+        metrics.counter("tasks_submitted", "Tasks submitted in total.", counts.submitted_ever),
+        metrics.counter("tasks_completed", "Tasks completed in total.", counts.completed_ever),
+        *_key_metrics(service.replica.machine.state.keys),
+    ]
+
+
+def _key_metrics(keys: Keys) -> Iterator[Metric]:
+    yield metrics.gauge("idempotency_keys", "Idempotency keys that are remembered.", len(keys))
+    yield metrics.gauge("idempotency_keys_max", "Maximum number of idempotency keys.", KEYS_MAX)
+    yield metrics.gauge(
+        "idempotency_key_bytes",
+        "The part of state_bytes that idempotency keys take.",
+        len(keys) * KEY_BYTES,
+    )
+    yield metrics.gauge(
+        "idempotency_key_retention_seconds",
+        "How long an idempotency key is remembered.",
+        keys.retention_ms / 1000,
+    )

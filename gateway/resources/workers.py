@@ -1,0 +1,485 @@
+"""`/workers`: their sessions, heartbeats, and requests for tasks."""
+
+from __future__ import annotations
+
+from typing import Annotated, NamedTuple, TypedDict, TypeVar
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX, WorkerStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
+from quorate.cluster.state_machine.scheduling.commands import (
+    Drain,
+    Heartbeat,
+    Leave,
+    Register,
+    SetTypeOptions,
+)
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
+from quorate.cluster.state_machine.scheduling.workers import BLOCKED_SLOTS_FROM, CODE_VERSIONS_FROM
+from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
+from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
+from quorate.gateway.access.permits import is_for_all_queues
+from quorate.gateway.access.roles import OPERATE, READ, WORK
+from quorate.gateway.access.scopes import unknown_worker
+from quorate.gateway.delivery.leases import LeasedTask, shown_lease
+from quorate.gateway.delivery.long_poll import PollRequest
+from quorate.gateway.delivery.worker_push import Offering
+from quorate.gateway.resources.attempts import check_token
+from quorate.gateway.resources.submissions import type_options_of
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.resources.task_options import (
+    OPTIONS_OF_TYPE,
+    check_name,
+    check_tags,
+    check_type,
+)
+from quorate.gateway.schema import field_types, metrics, queries, timestamps
+from quorate.gateway.schema.field_types import number
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.queries import (
+    IGNORED_QUERY,
+    READING,
+    WAIT_SECONDS_MAX,
+    PageRequest,
+    Reading,
+)
+from quorate.gateway.schema.resource import (
+    CALL,
+    EMPTY_BODY,
+    LOCATION,
+    OWN_QUEUES,
+    Resource,
+    members_of,
+    path_id,
+)
+from quorate.gateway.schema.responses import (
+    Count,
+    Cursor,
+    Id,
+    LeaseToken,
+    Reply,
+    Seconds,
+    SuccessResponse,
+    Time,
+    one_of,
+)
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import turns
+from quorate.gateway.server.calls import Body, BodyParser, Call, FrameCall
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import new_id
+
+T = TypeVar("T")
+
+resource = Resource("/workers", key=path_id("worker_unknown"))
+
+HEARTBEATS_PER_LEASE = 3  # Two heartbeats in a row may be lost before the lease expires.
+# The highest sequence number (epoch) that a worker's offer of slots may have. The gateway doubles
+# this number before passing it to the state machine.
+EPOCH_MAX = (1 << 62) - 1
+# Maximum number of tokens in a heartbeat, including the tokens of lost leases.
+LEASES_NAMED_MAX = 10 * SLOTS_MAX
+PAGING = queries.paging_by_number("w", limit=queries.LIST_LIMIT_MAX)
+_SESSION_PROBLEMS = ("worker_unknown", "worker_lost")
+
+_check_tokens = field_types.list_of(check_token, items_max=LEASES_NAMED_MAX)
+_check_names = field_types.list_of(check_name, items_max=64, items_min=1)
+
+WORKER_ID = Field(
+    "id", field_types.uuid, "A UUID of your choice; with it, the request can be repeated safely."
+)
+QUEUES = Field("queues", _check_names, "Queues that the worker serves.", default=[DEFAULT_QUEUE])
+TYPES = Field(
+    "types",
+    field_types.list_of(check_type, items_max=1_000),
+    "Task types that the worker can run; all if omitted.",
+    default=[],
+)
+TAGS = Field("tags", check_tags, "Tags that tasks can require.", default=[])
+SLOTS = Field(
+    "slots", field_types.integer(1, SLOTS_MAX), "How many tasks the worker runs at once.", default=1
+)
+NAME = Field("name", field_types.text(characters_max=128), "Display name; the id if omitted.")
+CODE_VERSION = Field(
+    "code_version",
+    field_types.text(characters_max=128),
+    "The version of your code that this worker runs, such as a commit. It is shown with the worker "
+    "and with the tasks that it ran.",
+)
+CHILD_PROCESSES = Field(
+    "child_processes",
+    field_types.boolean,
+    "Whether all handlers run in child processes. If so, a task is suspected of crashing this "
+    "worker only when it has lost five workers in a row, instead of two.",
+    default=False,
+)
+OPTIONS = Field(
+    "options",
+    field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000),
+    "Default options for each task type. They apply when a submission omits an option. If a type "
+    "is listed in `types` but not here, its previously stored defaults are removed.",
+)
+REGISTRATION = Shape(
+    "Registration",
+    WORKER_ID,
+    QUEUES,
+    TYPES,
+    TAGS,
+    SLOTS,
+    NAME,
+    CODE_VERSION,
+    OPTIONS,
+    CHILD_PROCESSES,
+)
+
+WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
+WAIT = Field("wait", field_types.wait_seconds, "Seconds to wait for a task; 60 at most.", default=0)
+REQUEST_ID = Field(
+    "request_id",
+    field_types.text(characters_max=128),
+    "A request repeated with the same id returns the same leases while they are valid.",
+)
+HELD = Field(
+    "lease_tokens",
+    _check_tokens,
+    "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
+)
+WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD)
+
+LEASE_TOKENS = Field(
+    "lease_tokens",
+    _check_tokens,
+    "Tokens of the leases that the worker still holds, and of those that have timed out while "
+    "their handlers still run. Such a run keeps its key and its limits.",
+    default=[],
+)
+BLOCKED_SLOTS = Field(
+    "blocked_slots",
+    field_types.integer(0, SLOTS_MAX),
+    "How many slots cannot take tasks, because their handlers keep running after they were "
+    "cancelled or timed out.",
+    default=0,
+)
+HEARTBEAT = Shape("Heartbeat", LEASE_TOKENS, BLOCKED_SLOTS)
+
+EPOCH = Field(
+    "epoch",
+    field_types.integer(1, EPOCH_MAX),
+    "Sequence number of this offer. The worker must increase it with every offer.",
+    is_required=True,
+)
+OFFERED_SLOTS = Field(
+    "slots",
+    field_types.integer(0, SLOTS_MAX),
+    "How many tasks the worker can run at once, including those it has already leased.",
+    is_required=True,
+)
+AHEAD = Field(
+    "ahead",
+    field_types.object_of(
+        check_type, field_types.integer(1, SLOTS_MAX), entries_max=AHEAD_TYPES_MAX
+    ),
+    "For each task type, how many tasks the worker prefetches while its slots are busy.",
+)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD)
+
+
+class Registration(NamedTuple):
+    """A worker's session, and the options of its task types if it gives any."""
+
+    session: Register
+    options: SetTypeOptions | None
+
+
+def registration_of(
+    body: object, standard: SubmitDefaults, *, node: str, rules: int = 0
+) -> Registration:
+    """The session and type options that a worker registers."""
+    members = REGISTRATION.parse(body)
+    worker_id = members.get(WORKER_ID, "") or new_id()
+    types = _distinct(members[TYPES])
+    is_version_known = rules >= CODE_VERSIONS_FROM
+    session = Register(
+        worker_id=worker_id,
+        name=members.get(NAME, worker_id),
+        queues=_distinct(members[QUEUES]),
+        types=types,
+        tags=tuple(sorted(set(members[TAGS]))),
+        slots=members[SLOTS],
+        node=node,
+        code_version=members.get(CODE_VERSION, None) if is_version_known else None,
+        has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
+    )
+    named = members.get(OPTIONS, None)
+    if named is None:
+        return Registration(session, None)
+    options = tuple(type_options_of(type_, each, standard, rules) for type_, each in named.items())
+    return Registration(session, SetTypeOptions(types, options))
+
+
+def _registration_of(body: Body) -> Registration:
+    service = body.call.service
+    return registration_of(body.value, service.defaults, node=service.node_id, rules=service.rules)
+
+
+def poll_of(body: object) -> PollRequest:
+    """The parameters of a worker's long poll; `wait` above a minute is capped."""
+    members = WISH.parse(body)
+    wait_seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
+    return PollRequest(
+        members[WANTED_MAX], wait_seconds, members.get(REQUEST_ID, None), _held(members)
+    )
+
+
+def _offering_of(body: Body) -> Offering:
+    members = OFFER.parse(body.value)
+    ahead = tuple((members.get(AHEAD, None) or {}).items())
+    return Offering(members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead)
+
+
+def _held(members: Members) -> tuple[int, ...] | None:
+    tokens = members.get(HELD, None)
+    return None if tokens is None else _distinct(tokens)
+
+
+def _distinct(items: tuple[T, ...]) -> tuple[T, ...]:
+    return tuple(dict.fromkeys(items))
+
+
+class _RunningTask(TypedDict):
+    id: Id
+    type: str
+    started_at: Time | None
+
+
+class WorkerResponse(TypedDict):
+    id: Id
+    name: str
+    status: Annotated[str, one_of(WorkerStatus)]
+    queues: list[str]
+    types: list[str]
+    tags: list[str]
+    slots: Count
+    blocked_slots: Count
+    current_tasks: list[Id]
+    running: list[_RunningTask]
+    leased_ahead: Annotated[Count, "Number of prefetched tasks waiting for a slot."]
+    tasks_processed: Count
+    attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
+    child_processes: Annotated[bool, "Whether all handlers run in child processes."]
+    code_version: str | None
+    started_at: Time
+    last_heartbeat: Time
+    node: str
+
+
+class WorkerPageResponse(TypedDict):
+    workers: list[WorkerResponse]
+    count: Count
+    next: Cursor
+
+
+class SessionResponse(TypedDict):
+    worker_id: Id
+    lease_seconds: Seconds
+    heartbeat_seconds: Seconds
+
+
+class LeasesResponse(TypedDict):
+    tasks: list[LeasedTask]
+
+
+class OfferResponse(SuccessResponse):
+    complete_batch: bool
+
+
+class OrdersResponse(TypedDict):
+    cancel: list[Id]
+    lost: list[LeaseToken]
+    drain: bool
+
+
+class DrainingResponse(SuccessResponse):
+    current_tasks: list[Id]
+
+
+@resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
+async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageResponse]:
+    """List workers. Lost workers stay listed for an hour."""
+    answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
+    workers = await turns.each(_shown, answered.value.workers)
+    return Reply(
+        {"workers": workers, "count": len(workers), "next": PAGING.written(answered.value.next)},
+        headers=read_headers(answered, page.reading),
+    )
+
+
+@resource.route(
+    "POST",
+    "",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    body=BodyParser(REGISTRATION, _registration_of),
+    statuses=[201],
+    problems=["worker_lost", "id_conflict"],
+    response_headers=LOCATION,
+)
+async def register(call: Call, registration: Registration) -> Reply[SessionResponse]:
+    """Register a worker, which starts its session."""
+    session, options = registration
+    if not is_for_all_queues():
+        options = None  # They affect all queues, so only a token for all queues may set them.
+    async with call.service.type_options.stating(options, session.worker_id):
+        committed = await call.service.propose(session)
+    lease_ms = round(call.service.lease_seconds * 1000)
+    registered: SessionResponse = {
+        "worker_id": committed.reply.worker_id,
+        "lease_seconds": number(lease_ms),
+        "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
+    }
+    headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}
+    return Reply(registered, 201, headers)
+
+
+@resource.get("/{id}", roles=READ, scope=OWN_QUEUES, query=READING, problems=["worker_unknown"])
+async def get_worker(call: Call, worker_id: str, reading: Reading) -> Reply[WorkerResponse]:
+    """Get a worker."""
+    answered = await call.service.read(GetWorker(worker_id), reading)
+    headers = read_headers(answered, reading)
+    return Reply(_shown(known(answered.value, "worker", worker_id, headers)), headers=headers)
+
+
+@resource.route(
+    "POST",
+    "/{id}/drain",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=EMPTY_BODY,
+    problems=_SESSION_PROBLEMS,
+)
+async def drain(call: Call, worker_id: str) -> Reply[DrainingResponse]:
+    """Drain a worker: it finishes its tasks and gets no new ones."""
+    committed = await call.service.propose(Drain(worker_id))
+    running = list(committed.reply.task_ids)
+    return Reply({"success": True, "current_tasks": running}, headers=write_headers(committed))
+
+
+@resource.route(
+    "DELETE",
+    "/{id}",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    problems=_SESSION_PROBLEMS,
+)
+async def leave(call: Call, worker_id: str) -> Reply[SuccessResponse]:
+    """Deregister a worker; its tasks return to their queues."""
+    return succeeded(await call.service.propose(Leave(worker_id)))
+
+
+@resource.route(
+    "POST",
+    "/{id}/lease",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(WISH, lambda body: poll_of(body.value)),
+    problems=_SESSION_PROBLEMS,
+)
+async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[LeasesResponse]:
+    """Lease tasks to a worker. If there are none, the request waits."""
+    service = call.service
+    await service.check_worker(worker_id)
+    async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
+        committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
+    tasks = [shown_lease(each) for each in committed.reply]
+    return Reply({"tasks": tasks}, headers=write_headers(committed))
+
+
+@resource.route(
+    CALL,
+    "/{id}",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=BodyParser(OFFER, _offering_of),
+    query=IGNORED_QUERY,
+)
+async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[OfferResponse]:
+    """Push tasks to a worker over this connection from now on."""
+    assert isinstance(call, FrameCall), "the route is served only over /connect"
+    service = call.service
+    await service.check_worker(worker_id)
+    index = await service.sessions.offer(worker_id, offering, call.outbox, service.timeout_seconds)
+    offered: OfferResponse = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
+    return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
+
+
+@resource.route(
+    "POST",
+    "/{id}/heartbeat",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(HEARTBEAT),
+    problems=_SESSION_PROBLEMS,
+)
+async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[OrdersResponse]:
+    """Renew a worker's session and the listed leases.
+
+    The response tells the worker which tasks to stop.
+    """
+    service, tokens = call.service, _distinct(body[LEASE_TOKENS])
+    blocked_slots = body[BLOCKED_SLOTS] if service.rules >= BLOCKED_SLOTS_FROM else 0
+    command = Heartbeat(worker_id, tokens, service.node_id, blocked_slots=blocked_slots)
+    committed = await service.propose(command)
+    renewed = committed.reply
+    return Reply(
+        {"cancel": list(renewed.cancel), "lost": list(renewed.lost), "drain": renewed.drain},
+        headers=write_headers(committed),
+    )
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    counts = service.replica.machine.answer(GetCounts())
+    return [
+        metrics.gauge("workers_active", "Workers with an active session.", counts.workers_active),
+        metrics.gauge(
+            "worker_slots_blocked",
+            "Blocked slots of active workers. A slot is blocked if its handler keeps running after "
+            "it was cancelled or timed out.",
+            counts.slots_blocked,
+        ),
+    ]
+
+
+def _shown(view: WorkerView) -> WorkerResponse:
+    return {
+        "id": view.id,
+        "name": view.name,
+        "status": view.status.value,
+        "queues": list(view.queues),
+        "types": list(view.types),
+        "tags": list(view.tags),
+        "slots": view.slots,
+        "blocked_slots": view.blocked_slots,
+        "current_tasks": list(view.current_tasks),
+        "running": [
+            {"id": id_, "type": type_, "started_at": timestamps.written(started_at_ms)}
+            for id_, type_, started_at_ms in view.running
+        ],
+        "leased_ahead": view.leased_ahead,
+        "tasks_processed": view.tasks_processed,
+        "attempts_failed": view.attempts_failed,
+        "child_processes": view.has_child_processes,
+        "code_version": view.code_version,
+        "started_at": timestamps.written(view.started_at_ms),
+        "last_heartbeat": timestamps.written(view.last_heartbeat_ms),
+        "node": view.node,
+    }
