@@ -42,10 +42,10 @@ STATE_MACHINE = (
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.
 CLUSTER = (
-    *("codec", "crash_points"),
-    *("raft.log", "raft.progress", "transport.wire"),
-    *("replication.admission", "replication.leader", "replication.proposals"),
-)
+    "codec", "crash_points",
+    "raft.log", "raft.progress", "transport.wire",
+    "replication.admission", "replication.leader", "replication.proposals",
+)  # fmt: skip
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
 # `.ci/run` must run the tests of every compiled module with QUORATE_TEST_COMPILED=1.
 WORKER = ("ahead", "held_leases", "lease_board")

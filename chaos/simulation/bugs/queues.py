@@ -85,7 +85,7 @@ def _draining_workers_served(stack: ExitStack) -> None:
 
 @planted("purge-takes-what-runs", removes="a purge leaves running tasks alone", profile=PROFILE)
 def _purge_takes_what_runs(stack: ExitStack) -> None:
-    replace(stack, bulk_operations, "_WAITING", lambda waiting: (*waiting, TaskStatus.PROCESSING))
+    replace(stack, bulk_operations, "WAITING", lambda waiting: (*waiting, TaskStatus.PROCESSING))
 
 
 @planted(

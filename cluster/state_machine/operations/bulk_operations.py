@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import WAITING, Task
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
@@ -42,11 +42,6 @@ FILTERS_FROM = 3  # The first state machine version with actions on tasks that m
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
 LOOKS_A_UNIT_MAX = 20
 
-_WAITING = (
-    *(TaskStatus.SCHEDULED, TaskStatus.BLOCKED),
-    *(TaskStatus.PENDING, TaskStatus.RETRYING),
-)
-
 
 @handles(PurgeQueue, code=17, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
@@ -56,7 +51,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     runs.
     """
     queue = state.space(command.namespace).queues.by_name.get(command.queue)
-    total = 0 if queue is None else sum(queue.by_status[status] for status in _WAITING)
+    total = 0 if queue is None else sum(queue.by_status[status] for status in WAITING)
     return _start(
         state,
         Operation(
@@ -225,7 +220,7 @@ class _Scan(NamedTuple):
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     listing = state.space(operation.namespace).listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
-        is_meant = task is not None and task.status in _WAITING
+        is_meant = task is not None and task.status in WAITING
         yield number, task if is_meant else None
 
 

@@ -14,9 +14,9 @@ TYPES_MAX: Final = 100
 # name.
 OTHER: Final = "_other"
 BOUNDS_MS: Final[tuple[int, ...]] = (
-    *(5, 10, 25, 50, 100, 250, 500),
-    *(1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000, 1_800_000),
-)
+    5, 10, 25, 50, 100, 250, 500,
+    1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000, 1_800_000,
+)  # fmt: skip
 
 # The sum in milliseconds, and the number of durations in each bucket. A bucket counts the durations
 # that are greater than the previous bound in `BOUNDS_MS` and at most its own bound.

@@ -11,21 +11,19 @@ from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
 
 NUMBERS = (
-    *("now", "lease_ms", "heartbeat_ms"),
-    *(
-        "grace_until_ms",
-        "machine_version",
-        "calendar_offset_ms",
-        "term_starts",
-        "set_backs",
-        "memory_bytes_max",
-        "newest_number",
-        "newest_place",
-        "newest_token",
-        "bytes_used",
-        "bytes_ended",
-    ),
-)
+    "now", "lease_ms", "heartbeat_ms",
+    "grace_until_ms",
+    "machine_version",
+    "calendar_offset_ms",
+    "term_starts",
+    "set_backs",
+    "memory_bytes_max",
+    "newest_number",
+    "newest_place",
+    "newest_token",
+    "bytes_used",
+    "bytes_ended",
+)  # fmt: skip
 TALLY = ("by_status", "completed_ever", "removed_ever", "submitted_ever", "workers_active")
 
 

@@ -55,9 +55,9 @@ def test_a_change_of_the_cluster_is_an_event(driver):
 
     (event,) = driver.events
     assert (event.kind, event.node, event.error, event.by) == (
-        *("cluster_changed", "n4", "member added"),
+        "cluster_changed", "n4", "member added",
         "ann",
-    )
+    )  # fmt: skip
 
 
 def test_earlier_rules_have_no_signatures(request):

@@ -478,7 +478,10 @@ def expected_task(task, offset_ms):
         "error": task.error,
         "cancel_requested": task.is_to_cancel,
         "body": (
-            *(task.new.payload, kind.priority, kind.policy, kind.requires),
+            task.new.payload,
+            kind.priority,
+            kind.policy,
+            kind.requires,
             (task.new.extras or NO_EXTRAS).meta or kind.meta,
         ),
     }

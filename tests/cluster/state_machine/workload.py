@@ -178,9 +178,9 @@ def flow_draws(rng: random.Random, machine: StateMachine) -> tuple[tuple[int, Co
         return ()
     concurrency, rate = rng.choice((None, 1, 3)), rng.choice((None, Rate(2, 1_000, 2)))
     queue = QueueSettings(
-        *(concurrency, rate, rng.choice((None, 20)), rng.randint(1, 3), rng.choice((None, 1))),
+        concurrency, rate, rng.choice((None, 20)), rng.randint(1, 3), rng.choice((None, 1)),
         tenant_weights=(("a", 2),),
-    )
+    )  # fmt: skip
     return (
         (2, SetQueue(rng.choice(QUEUES), rng.choice((queue, QueueSettings())))),
         (2, SetLimit("api", LimitSettings(concurrency, rate, rng.random() < 0.5))),

@@ -45,9 +45,9 @@ def mix_up_moments(_schedules, schedule):
 
 
 BREAKS = (
-    *(rename, forget_a_task, lose_the_timer, lose_the_listing, miss_a_timer),
-    *(plan_without_need, miscount, give_a_number_of_the_future, mix_up_moments),
-)
+    rename, forget_a_task, lose_the_timer, lose_the_listing, miss_a_timer,
+    plan_without_need, miscount, give_a_number_of_the_future, mix_up_moments,
+)  # fmt: skip
 
 
 @pytest.mark.parametrize("breaks", BREAKS, ids=lambda breaks: breaks.__name__)

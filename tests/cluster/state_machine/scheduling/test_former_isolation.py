@@ -141,10 +141,10 @@ def test_a_busy_worker_gets_free_for_a_suspect_and_takes_others_before_the_next(
         held.append(driver.held())
 
     assert held == [
-        *(["1", "2"], ["2"], ["a"]),
-        *(["3", "4"], ["4"], ["b"]),
-        *(["5", "6"], ["6"], []),
-    ]
+        ["1", "2"], ["2"], ["a"],
+        ["3", "4"], ["4"], ["b"],
+        ["5", "6"], ["6"], [],
+    ]  # fmt: skip
 
 
 def test_suspects_of_several_types_go_by_their_turn(driver):

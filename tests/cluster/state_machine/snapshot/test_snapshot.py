@@ -51,9 +51,9 @@ from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, m
 from tests.cluster.state_machine.forms import sources_only
 
 KIND = Kind(
-    *("t", "json", "q", 9, Policy(1, Backoff(2, 3, 4, 5), 6, 7, 4), ("gpu",), "s"),
-    *(3, "url", (("k", "v"),), ("default", 4, (), (), ())),
-)
+    "t", "json", "q", 9, Policy(1, Backoff(2, 3, 4, 5), 6, 7, 4), ("gpu",), "s",
+    3, "url", (("k", "v"),), ("default", 4, (), (), ()),
+)  # fmt: skip
 
 
 @sources_only
@@ -61,51 +61,51 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
         *NUMBERS,
-        *("spaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring"),
-        *("parts", "records", "_on_opened", "_on_ended"),
-        *("keys", "type_options", "kinds", "flow", "unique_tasks"),
-        *("actor", "events", "units_left"),  # These belong to the entry that is being applied.
-    }
+        "spaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
+        "parts", "records", "_on_opened", "_on_ended",
+        "keys", "type_options", "kinds", "flow", "unique_tasks",
+        "actor", "events", "units_left",  # These belong to the entry that is being applied.
+    }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
     assert set(Space.__slots__) == {
-        *("listing", "roster", "tally", "tasks", "workers", "queues", "dead", "rested"),
+        "listing", "roster", "tally", "tasks", "workers", "queues", "dead", "rested",
         "durations",
-    }
+    }  # fmt: skip
     assert set(Tally.__slots__) == set(TALLY)
     assert set(WorkerGroups.__slots__) == {
-        *("fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved"),
-        *("yielded", "suspects_of"),
-    }
+        "fresh", "by_profile", "by_queue", "nodes", "of_worker", "reporting", "reserved",
+        "yielded", "suspects_of",
+    }  # fmt: skip
     assert set(Schedules.__slots__) == {
         *COUNTS,
-        *("by_key", "_listing", "timers", "unplanned", "open_tasks", "paused", "overruns"),
-    }
+        "by_key", "_listing", "timers", "unplanned", "open_tasks", "paused", "overruns",
+    }  # fmt: skip
     assert set(Node.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
-        *("available", "blocked_slots", "partitions", "members", "node", "profile", "tags"),
+        "available", "blocked_slots", "partitions", "members", "node", "profile", "tags",
         "types",
-    }
+    }  # fmt: skip
     assert set(Ready.__slots__) == {"partitions", "by_queue", "flow", "suspects"}
     assert set(QueuePartition.__slots__) == {
-        *("count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects")
-    }
+        "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
+    }  # fmt: skip
     assert set(Waiter.__slots__) == {"closed_gates", "gates"}
     assert set(Head.__slots__) == {
-        *("home", "order", "share", "tasks", "tenant", "turn"),
+        "home", "order", "share", "tasks", "tenant", "turn",
         "is_yielding",  # It is false between scheduler passes.
-    }
+    }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {"heads", "lanes", "limits"}
     assert set(Gate.__slots__) == {
         "last_turn",
-        *("_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings"),
-        *("blocked_waiters", "largest", "tenant", "timer", "used", "waiters"),
-    }
+        "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
+        "blocked_waiters", "largest", "tenant", "timer", "used", "waiters",
+    }  # fmt: skip
     assert set(Limit.__slots__) == {"gates", "key", "settings"}
     assert set(FlowControl.__slots__) == {
-        *("by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version"),
+        "by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version",
         "overruns",
-    }
+    }  # fmt: skip
     assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"heads", "rank", "served", "since"}
     assert set(QueueTurns.__slots__) == {"clock", "weighted"}
@@ -113,10 +113,10 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(UniqueTasks.__slots__) == {"_ends", "recent", "unfinished"}
     assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "turns", "with_settings"}
     assert set(Queue.__slots__) == {
-        *("by_status", "gate", "is_paused", "keys", "name", "pending", "served", "settings"),
-        *("size", "tenant_gates", "tenant_weights", "tenants", "turns"),
-        *("overruns", "overrun_keys", "overrun_tasks"),
-    }
+        "by_status", "gate", "is_paused", "keys", "name", "pending", "served", "settings",
+        "size", "tenant_gates", "tenant_weights", "tenants", "turns",
+        "overruns", "overrun_keys", "overrun_tasks",
+    }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}
     assert set(Keys.__slots__) == {"_by_slot", "_later", "in_order", "retention_ms"}
@@ -309,8 +309,8 @@ def test_a_section_holds_256_records_at_most(driver):
     driver.submit(*(f"t{n}" for n in range(RECORDS_MAX + 1)))
 
     assert kinds_of(driver.machine) == [
-        *("header", "space", "tasks", "tasks", "ring", "events", "events", "end")
-    ]
+        "header", "space", "tasks", "tasks", "ring", "events", "events", "end",
+    ]  # fmt: skip
     assert len(copy_of(driver.machine).state.spaces["default"].tasks) == RECORDS_MAX + 1
 
 
@@ -421,9 +421,9 @@ def sections(driver):
         driver.entry(PauseQueue("images"), PurgeQueue("operation", "images"))
     sections = list(dump(driver.machine))
     assert [kind for _, kind, *_ in sections] == [
-        *("header", "space", "paused", "tasks", "workers", "ring", "events"),
-        *("sessions", "lost", "operations", "keys", "fresh", "end"),
-    ]
+        "header", "space", "paused", "tasks", "workers", "ring", "events",
+        "sessions", "lost", "operations", "keys", "fresh", "end",
+    ]  # fmt: skip
     return sections
 
 
