@@ -26,7 +26,7 @@ from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import Applied, StateMachine
-from quorate.cluster.state_machine.model import Moment
+from quorate.cluster.state_machine.records.tasks import Moment
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.runtime import tidied
 

@@ -7,7 +7,7 @@ use any log position or lease token that the old one may have used since then.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import Moment
+from quorate.cluster.state_machine.records.tasks import Moment
 
 # The new log index and lease token are at least this much higher than those in the backup.
 LEAP = 1_000_000_000

@@ -1,6 +1,6 @@
 """The records that describe a submitted task: its fields, options and deduplication settings.
 
-Plain data, like `model.py`. Logs and snapshots contain these records. So a new option is added at
+Plain data. Logs and snapshots contain these records. So a new option is added at
 the end of `Kind` or `Extras`, with a default that means "not set". The `values_of_…` functions omit
 newer fields that are not set, so that older releases can read the records.
 """

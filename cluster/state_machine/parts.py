@@ -11,10 +11,11 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorate.cluster.state_machine.model import SharedKind, Task
+from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.state import Space, State
+    from quorate.cluster.state_machine.state import State
 
 # The maximum number of records per section. A record's index in its section must fit in one byte.
 RECORDS_MAX = 256

@@ -15,91 +15,27 @@ from typing import Final, TypeVar
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event
-from quorate.cluster.state_machine.model import Moment, SharedKind, Task, Worker, by_turn
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.dead_letters import DeadLetters
-from quorate.cluster.state_machine.records.durations import DurationsByType
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
-from quorate.cluster.state_machine.records.queues import Queues
+from quorate.cluster.state_machine.records.namespaces import Space
 from quorate.cluster.state_machine.records.ready_tasks import Ready
-from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES, Tally
-from quorate.cluster.state_machine.records.task_index import Listing
+from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
+from quorate.cluster.state_machine.records.tasks import Kinds, Moment, SharedKind, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
-from quorate.cluster.state_machine.sharded_dict import Table
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 R = TypeVar("R")
 
 
-class Kinds:
-    """The `SharedKind` records of all stored tasks. Tasks with equal `Kind` values share one."""
-
-    __slots__ = ("_newest", "shared")
-
-    def __init__(self) -> None:
-        self.shared: dict[Kind, SharedKind] = {}
-        # A cache of the record that was looked up last for each tenant. The next task usually needs
-        # the same record, and an identity check is much faster than hashing a `Kind`.
-        self._newest: dict[str | None, SharedKind] = {}
-
-    def find(self, kind: Kind) -> SharedKind | None:
-        """The shared record for *kind*, or None if no stored task uses one."""
-        newest = self._newest.get(kind.tenant)
-        if newest is not None and newest.plain is kind:
-            return newest
-        shared = self.shared.get(kind)
-        if shared is not None:
-            self._newest[kind.tenant] = shared
-        return shared
-
-    def add(self, shared: SharedKind) -> None:
-        """Add a new record, before the first task uses it."""
-        self.shared[shared.plain] = self._newest[shared.tenant] = shared
-
-    def remove(self, shared: SharedKind) -> None:
-        """Remove a record after the last task that used it was removed."""
-        del self.shared[shared.plain]
-        if self._newest.get(shared.tenant) is shared:
-            del self._newest[shared.tenant]
-
-
 _new: Final = tuple.__new__
-by_number: Final = attrgetter("number")
 by_timer: Final = attrgetter("timer")
 by_timeout: Final = attrgetter("run.timeout")
-
-
-class Space:
-    """The data of one namespace."""
-
-    __slots__ = (
-        "dead",
-        "durations",
-        "listing",
-        "queues",
-        "rested",
-        "roster",
-        "tally",
-        "tasks",
-        "workers",
-    )
-
-    def __init__(self) -> None:
-        self.tasks: Table[Task] = Table()
-        self.workers: dict[str, Worker] = {}
-        self.roster: Ordered[Worker] = Ordered(by_number)  # In the order of registration.
-        self.listing = Listing()
-        self.queues = Queues()
-        self.dead = DeadLetters()
-        # Ended tasks except dead letters, in the order in which they ended.
-        self.rested: Ordered[Task] = Ordered(by_turn)
-        self.tally = Tally()
-        self.durations = DurationsByType()
 
 
 class State:

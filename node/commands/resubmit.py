@@ -14,9 +14,9 @@ import click
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused

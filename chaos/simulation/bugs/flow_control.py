@@ -15,10 +15,10 @@ from quorate.chaos.simulation.bugs.patching import (
 )
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import savings, usage
-from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.shares import Tenant
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, overruns, transitions
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 

@@ -6,8 +6,9 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.cluster.state_machine.model import Run, Task, Worker
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation, workers
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import suspects

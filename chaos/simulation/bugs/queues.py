@@ -15,13 +15,15 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.cluster.replication.maintenance import Maintenance
-from quorate.cluster.state_machine.model import Task, TaskStatus, Worker
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.records import ready_tasks, type_options
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.worker_groups import by_seat
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
 from quorate.cluster.state_machine.state import State

@@ -20,7 +20,7 @@ from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import TaskStatus, Worker
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.operations.commands import (
     Started,
 )
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Draining,

@@ -13,8 +13,9 @@ from math import ceil, inf
 
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import SLOTS_MAX, Run
+from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.scheduling.commands import Register
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.

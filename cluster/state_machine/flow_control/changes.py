@@ -12,7 +12,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     SettingsChanged,
 )
-from quorate.cluster.state_machine.model import PROCESSING, SharedKind
+from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.limit_registry import (
     Limit,
@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.records.limit_registry import (
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.records.tasks import SharedKind
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     all_queues,

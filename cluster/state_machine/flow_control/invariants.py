@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED, Task, key_of
+from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED
 from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.state import State
 
 

@@ -19,9 +19,10 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit, tenant_gate
+from quorate.cluster.state_machine.records.namespaces import Space
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.records.shares import Tenant, Tenants
-from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.state import State
 
 
 def _limits(state: State) -> Iterator[Row]:

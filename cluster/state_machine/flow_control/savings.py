@@ -19,7 +19,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.limit_registry import Gates
 from quorate.cluster.state_machine.records.sub_queues import (
@@ -29,6 +28,7 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
     weighted_order,
 )
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 
 SAVINGS_FROM: Final = 4  # The first state machine version that saves units.

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
-from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 from quorate.cluster.state_machine.state import State
 
 

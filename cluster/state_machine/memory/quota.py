@@ -12,11 +12,13 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.model import SharedKind, Task, by_turn
+from quorate.cluster.state_machine.model import by_turn
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
-from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.state import State
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.

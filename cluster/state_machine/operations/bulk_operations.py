@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import WAITING, Task
+from quorate.cluster.state_machine.model import WAITING
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.operations.records import (
     Operations,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     ChoosesName,

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import Task, by_turn
+from quorate.cluster.state_machine.model import by_turn
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 _Key = tuple[str | None, str | None]  # Queue and type; None means all.

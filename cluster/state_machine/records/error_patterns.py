@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.records.tasks import Task
 
 PATTERN_CHARACTERS_MAX = 256
 # The cost of computing one error's pattern, relative to checking one task against a simple filter.

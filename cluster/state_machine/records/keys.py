@@ -10,8 +10,9 @@ but the scheduler does not see its holder.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import Task, key_of, place_of
+from quorate.cluster.state_machine.model import place_of
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 

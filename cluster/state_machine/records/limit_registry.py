@@ -15,9 +15,9 @@ from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.model import SharedKind
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue
+    from quorate.cluster.state_machine.records.tasks import SharedKind
 
 LimitKey = tuple[str, str]  # Namespace and name.
 # Pairs of a limit's name and the number of its units that a task needs.

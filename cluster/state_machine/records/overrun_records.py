@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.model import SharedKind
+    from quorate.cluster.state_machine.records.tasks import SharedKind
 
 
 @dataclass(slots=True, eq=False)

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.model import WAITING, Task, TaskStatus, by_turn, place_of
+from quorate.cluster.state_machine.model import WAITING, TaskStatus, by_turn, place_of
 from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
 from quorate.cluster.state_machine.records.shares import QueueTurns, Tenants
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:

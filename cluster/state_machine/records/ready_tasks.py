@@ -7,7 +7,6 @@ it has acquired the lock on that key (see `records/keys.py`).
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.shares import Tenants
@@ -20,6 +19,7 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
     SuspectsKey,
 )
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 
 QueueKey = tuple[str, str]  # Namespace and queue.
 

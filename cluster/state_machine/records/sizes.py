@@ -1,4 +1,4 @@
-"""Memory estimates for each record, and task counters per namespace.
+"""Memory estimates for each record.
 
 The estimates are computed from the lengths of the fields, so they are the same on every node.
 Nothing is measured at run time. The constants were measured with CPython 3.11 on 64-bit Linux
@@ -11,14 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine import event_history, payloads
-from quorate.cluster.state_machine.model import (
-    FINAL,
-    RaisedException,
-    Run,
-    Task,
-    TaskStatus,
-    Worker,
-)
+from quorate.cluster.state_machine.model import FINAL, RaisedException
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_FIELDS_V3,
     KIND_FIELDS_V3,
@@ -28,6 +21,8 @@ from quorate.cluster.state_machine.new_task import (
     NewTask,
     TypeOptions,
 )
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.workers import Worker
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
 TEXT_BYTES: Final = 56  # Overhead of a string.
@@ -202,21 +197,3 @@ def ahead_bytes(worker: Worker) -> int:
 
 
 UNBOUNDED_BYTES: Final = (1 << 63) - 1  # The memory limit until a leader sets one.
-
-
-class Tally:
-    """The counters of a namespace. Its current task count is `submitted_ever - removed_ever`."""
-
-    __slots__ = ("by_status", "completed_ever", "removed_ever", "submitted_ever", "workers_active")
-
-    def __init__(self) -> None:
-        self.by_status: dict[TaskStatus, int] = dict.fromkeys(TaskStatus, 0)
-        self.submitted_ever = 0
-        self.removed_ever = 0
-        self.completed_ever = 0
-        self.workers_active = 0
-
-    def removed(self, status: TaskStatus) -> None:
-        """Update the counters after a task was removed."""
-        self.by_status[status] -= 1
-        self.removed_ever += 1

@@ -16,10 +16,11 @@ from abc import abstractmethod
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.model import Task, by_turn
+from quorate.cluster.state_machine.model import by_turn
 from quorate.cluster.state_machine.records.gates import Waiter
 from quorate.cluster.state_machine.records.limit_registry import Limits
 from quorate.cluster.state_machine.records.shares import Tenant
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
+from quorate.cluster.state_machine.records.tasks import Task
 
 Pair = tuple[str, str]
 

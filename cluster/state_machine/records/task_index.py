@@ -14,13 +14,14 @@ from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     has_pattern,
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 

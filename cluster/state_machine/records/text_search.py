@@ -6,7 +6,7 @@ A search does not change the state, and gives the same results on every node.
 from __future__ import annotations
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.model import Task
+from quorate.cluster.state_machine.records.tasks import Task
 
 WORK_MIN = 10
 # Searching this many bytes takes about as long as checking one task against simple filters.

@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.new_task import Kind, Unique
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queue name ("" if the task is unique across queues), and digest.

@@ -13,9 +13,11 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import SharedKind, Task, Worker, by_turn
+from quorate.cluster.state_machine.model import by_turn
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue, next_of
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queues, types, tags, and the node that the members are connected to.

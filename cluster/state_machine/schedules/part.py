@@ -6,7 +6,6 @@ from operator import attrgetter
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.model import SharedKind, Task
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -17,6 +16,7 @@ from quorate.cluster.state_machine.parts import (
     Timer,
     batches,
 )
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 from quorate.cluster.state_machine.schedules import due_moments
 from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules

@@ -15,8 +15,9 @@ from hashlib import blake2b
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import Task, due_key
+from quorate.cluster.state_machine.model import due_key
 from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # The leader computes more occurrences when a schedule has fewer than this many left.

@@ -16,16 +16,11 @@ from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 
-from quorate.cluster.state_machine.model import (
-    DELIVERIES_KILLED_MAX,
-    PENDING,
-    Run,
-    Task,
-    TaskStatus,
-    Worker,
-)
+from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, PENDING, TaskStatus
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling.isolation import (
     by_last_lease,
     by_leases,

@@ -5,14 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import (
-    PLACE_STEP,
-    TaskStatus,
-    Worker,
-    WorkerStatus,
-    key_of,
-    place_of,
-)
+from quorate.cluster.state_machine.model import PLACE_STEP, TaskStatus, WorkerStatus, place_of
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.ready_tasks import partition_key
 from quorate.cluster.state_machine.records.sub_queues import (
@@ -21,7 +14,9 @@ from quorate.cluster.state_machine.records.sub_queues import (
     QueuePartition,
     by_order,
 )
+from quorate.cluster.state_machine.records.tasks import key_of
 from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation
 from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
 from quorate.cluster.state_machine.state import State

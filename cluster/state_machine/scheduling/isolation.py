@@ -16,9 +16,11 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.model import PLACES_PER_MS, Run, Task, Worker, place_of
+from quorate.cluster.state_machine.model import PLACES_PER_MS, place_of
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.model import Worker, WorkerStatus
+from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -21,17 +21,19 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.records.namespaces import Space
 from quorate.cluster.state_machine.records.queues import Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import (
     invariants,
     queue_invariants,
     worker_invariants,
     workers,
 )
-from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.state import State
 
 
 def _dump_paused(_state: State, space: Space) -> Contents:

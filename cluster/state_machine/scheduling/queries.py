@@ -7,19 +7,14 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import (
-    PLACES_PER_MS,
-    Lease,
-    Task,
-    TaskStatus,
-    Worker,
-    WorkerStatus,
-)
+from quorate.cluster.state_machine.model import PLACES_PER_MS, Lease, TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,

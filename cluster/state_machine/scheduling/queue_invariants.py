@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import Task, TaskStatus, by_turn
+from quorate.cluster.state_machine.model import TaskStatus, by_turn
+from quorate.cluster.state_machine.records.namespaces import Space
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.scheduling import paused_queues
-from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.state import State
 
 
 def check(state: State) -> Iterator[str]:

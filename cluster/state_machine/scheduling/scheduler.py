@@ -16,9 +16,11 @@ from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings
-from quorate.cluster.state_machine.model import SLOTS_MAX, Task, Worker
+from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.sub_queues import Head, SubQueue
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects, transitions

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import SLOTS_MAX, Task, TaskStatus, Worker, WorkerStatus
+from quorate.cluster.state_machine.model import SLOTS_MAX, TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.records.namespaces import by_number
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import workers
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
-from quorate.cluster.state_machine.state import State, by_number
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, suspects
 
 

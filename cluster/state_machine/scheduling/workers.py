@@ -25,13 +25,13 @@ from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     LOST,
     SLOTS_MAX,
-    Task,
     TaskStatus,
-    Worker,
     WorkerStatus,
 )
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import former_isolation, scheduler
 from quorate.cluster.state_machine.scheduling.commands import (

@@ -11,10 +11,6 @@ from operator import add
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import (
-    Run,
-    Task,
-)
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
 )
@@ -27,6 +23,7 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (

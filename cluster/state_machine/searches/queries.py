@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar, payloads
-from quorate.cluster.state_machine.model import RaisedException, Run, Task, TaskStatus
+from quorate.cluster.state_machine.model import RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, Kind
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.flow_control import savings
-from quorate.cluster.state_machine.model import PENDING, Run, SharedKind, Task, TaskStatus, key_of
+from quorate.cluster.state_machine.model import PENDING, TaskStatus
 from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.tasks import Run, SharedKind, Task, key_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State

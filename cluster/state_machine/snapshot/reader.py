@@ -10,12 +10,10 @@ from functools import partial
 from typing import Any
 
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import (
-    Moment,
-)
 from quorate.cluster.state_machine.parts import Loading
+from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.tasks import Moment
 from quorate.cluster.state_machine.snapshot.format import HEADER, SNAPSHOT_VERSION, NumberedSection
-from quorate.cluster.state_machine.state import Space
 
 
 class UnknownVersion(ValueError):

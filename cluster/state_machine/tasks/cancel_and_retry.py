@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     of_task,

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import SCHEDULED, Task, due_key, due_ms
+from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
 from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
 

@@ -16,18 +16,20 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import PROCESSING, Task, TaskStatus
+from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Idempotency, Kind, Unique, UniqueAmong
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Remembered, slot_of
+from quorate.cluster.state_machine.records.namespaces import by_number
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.unique_tasks import (
     Submission,
     UniqueKey,
     scope_of,
     unique_key,
 )
-from quorate.cluster.state_machine.state import State, by_number
+from quorate.cluster.state_machine.state import State
 
 SCOPES_FROM: Final = 4  # The first state machine version with the rules above.
 

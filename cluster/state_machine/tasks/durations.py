@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine.model import PLACES_PER_MS, Run, Task, place_of
+from quorate.cluster.state_machine.model import PLACES_PER_MS, place_of
 from quorate.cluster.state_machine.records.durations import TypeDurations
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 
 COUNTED_FROM: Final = 3  # The first state machine version that counts durations.

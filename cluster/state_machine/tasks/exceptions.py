@@ -7,8 +7,8 @@ stored when memory is short. A task keeps only the exceptions of its newest atte
 from __future__ import annotations
 
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import Run
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.state import State
 
 KEPT_FROM = 3  # The first state machine version in which exceptions are kept.

@@ -7,15 +7,11 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import (
-    DELIVERIES_KILLED_MAX,
-    Run,
-    TaskStatus,
-    by_turn,
-    due_key,
-)
+from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, TaskStatus, by_turn, due_key
+from quorate.cluster.state_machine.records.namespaces import Space, by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
-from quorate.cluster.state_machine.state import Space, State, by_number, by_timeout
+from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import outcomes, transitions
 
 

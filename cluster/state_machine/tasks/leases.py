@@ -22,15 +22,14 @@ from quorate.cluster.state_machine.model import (
     PLACES_PER_MS,
     PROCESSING,
     Lease,
-    Run,
-    Task,
     TaskStatus,
-    Worker,
     due_key,
     place_of,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import durations, transitions
 

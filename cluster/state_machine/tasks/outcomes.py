@@ -11,16 +11,10 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import (
-    COMPLETED,
-    PAYLOAD_BYTES_MAX,
-    PROCESSING,
-    Run,
-    Task,
-    TaskStatus,
-)
+from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     Scope,

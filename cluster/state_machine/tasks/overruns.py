@@ -16,9 +16,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.model import PENDING, Run, SharedKind, Task, Worker, key_of
+from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.overrun_records import Overrun
+from quorate.cluster.state_machine.records.tasks import Run, SharedKind, Task, key_of
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
 

@@ -10,7 +10,7 @@ from typing import Any
 from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.layouts import Layout
-from quorate.cluster.state_machine.model import Moment, Run, SharedKind, Task, TaskStatus, key_of
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
 from quorate.cluster.state_machine.parts import (
     Clock,
@@ -24,8 +24,10 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records.namespaces import Space
 from quorate.cluster.state_machine.records.overrun_records import Overrun
-from quorate.cluster.state_machine.state import Kinds, Space, State
+from quorate.cluster.state_machine.records.tasks import Kinds, Moment, Run, SharedKind, Task, key_of
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, leases, overruns, transitions
 from quorate.cluster.state_machine.tasks.invariants import check
 

@@ -11,10 +11,11 @@ from typing import NamedTuple
 from quorate.cluster.state_machine import calendar, event_history
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
-from quorate.cluster.state_machine.model import Task, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.durations import DurationsRow
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import Task
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.parts import (
     Clock,
@@ -22,6 +21,7 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records import idempotency, sizes
 from quorate.cluster.state_machine.records.idempotency import Keys, Remembered
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.unique_tasks import (
     Submission,
     UniqueKey,

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import PENDING, SCHEDULED, SharedKind, Task, blank_task
+from quorate.cluster.state_machine.model import PENDING, SCHEDULED
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_FIELDS_V3,
     NO_EXTRAS,
@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.tasks import SharedKind, Task, blank_task
 from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import scheduler

@@ -26,12 +26,11 @@ from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     PENDING,
     SLOTS_MAX,
-    Run,
-    Task,
     TaskStatus,
-    Worker,
     by_turn,
 )
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
 

@@ -17,15 +17,12 @@ from quorate.cluster.state_machine.model import (
     PROCESSING,
     RETRYING,
     SCHEDULED,
-    Run,
-    Task,
     TaskStatus,
-    blank_run,
     due_key,
-    key_of,
     turn_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, key_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates
 

@@ -10,11 +10,12 @@ from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import Run, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

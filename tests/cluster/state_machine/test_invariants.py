@@ -7,17 +7,11 @@ import pytest
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.model import (
-    Run,
-    SharedKind,
-    TaskStatus,
-    Worker,
-    WorkerStatus,
-    by_turn,
-    turn_of,
-)
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_turn, turn_of
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
+from quorate.cluster.state_machine.records.tasks import Run, SharedKind
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.sorted_records import Ordered

@@ -4,10 +4,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import Moment, Run, Task, TaskStatus
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
+from quorate.cluster.state_machine.records.tasks import Moment, Run, Task
 
 NUMBERS = 1 << PAGE_BITS
 STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)

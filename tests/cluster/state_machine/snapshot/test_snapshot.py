@@ -8,15 +8,7 @@ from quorate.cluster.state_machine import event_history, timers
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import (
-    Moment,
-    Run,
-    Task,
-    TaskStatus,
-    Worker,
-    WorkerStatus,
-    due_key,
-)
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, due_key
 from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Kind, Policy
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
@@ -26,10 +18,10 @@ from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.keys import KeyLine
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit
+from quorate.cluster.state_machine.records.namespaces import Space, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.shares import QueueTurns, Tenant, Tenants
-from quorate.cluster.state_machine.records.sizes import Tally
 from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
@@ -37,14 +29,16 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Moment, Run, Task
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue
 from quorate.cluster.state_machine.snapshot.reader import UnknownVersion
 from quorate.cluster.state_machine.snapshot.writer import dump
-from quorate.cluster.state_machine.state import Space, State
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked

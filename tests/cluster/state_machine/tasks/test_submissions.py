@@ -1,8 +1,8 @@
 """Submitting tasks."""
 
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.model import Run, Task, blank_run, blank_task
 from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy
+from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, blank_task
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from tests.cluster.state_machine.conftest import Driver

@@ -1,0 +1,274 @@
+"""The records of tasks, and those that many tasks share. `model.py` defines their times.
+
+The records are plain data, and only the modules of `cluster.state_machine` change them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from mypy_extensions import mypyc_attr
+
+from quorate.cluster.state_machine.model import PENDING, SCHEDULED, RaisedException, TaskStatus
+from quorate.cluster.state_machine.new_task import Extras, Kind
+
+if TYPE_CHECKING:
+    from quorate.cluster.state_machine.records.durations import TypeDurations
+    from quorate.cluster.state_machine.records.gates import Gate
+    from quorate.cluster.state_machine.records.namespaces import Space
+    from quorate.cluster.state_machine.records.queues import Queue
+    from quorate.cluster.state_machine.records.sub_queues import Head, PartitionKey
+
+
+@dataclass(slots=True, eq=False)
+class Moment:
+    """The position and timestamps of a log entry, shared by all records that the entry changes."""
+
+    index: int
+    term: int
+    cluster_ms: int
+    wall_ms: int
+    tasks: int = 0  # How many tasks submitted in this log entry are still stored.
+
+    @property
+    def plain(self) -> tuple[int, int, int, int]:
+        """The values as a tuple, for comparison."""
+        return self.index, self.term, self.cluster_ms, self.wall_ms
+
+
+class SharedKind:
+    """The fields that many tasks share (a `Kind`), as one record that all these tasks refer to.
+
+    The record also refers directly to the namespace and the queue, to avoid repeated lookups.
+    """
+
+    __slots__ = (
+        "argument",
+        "content_type",
+        "durations",
+        "gates",
+        "gates_version",
+        "head",
+        "holds_key",
+        "home",
+        "is_limited",
+        "level",
+        "limits",
+        "meta",
+        "namespace",
+        "partition_key",
+        "plain",
+        "policy",
+        "priority",
+        "queue",
+        "requires",
+        "schedule",
+        "space",
+        "tasks",
+        "tenant",
+        "type",
+    )
+
+    def __init__(self, plain: Kind, space: Space, home: Queue) -> None:
+        self.plain = plain
+        self.type = plain.type
+        self.content_type = plain.content_type
+        self.queue = plain.queue
+        self.priority = plain.priority
+        self.policy = plain.policy
+        self.requires = plain.requires
+        self.namespace = plain.namespace
+        self.argument = plain.argument
+        self.meta = plain.meta
+        self.schedule = plain.schedule
+        self.tenant = plain.tenant
+        self.limits = plain.limits
+        self.holds_key = plain.holds_key
+        self.is_limited = plain.tenant is not None or bool(plain.limits)
+        self.space = space
+        self.home = home  # The queue that these tasks belong to.
+        self.level = home.level(plain.priority)  # The queue's pending tasks of this priority.
+        self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
+        self.tasks = 0  # How many tasks share this record.
+        # The wait and run times of this task type; None before the first run.
+        self.durations: TypeDurations | None = None
+        # The list (`SubQueue` or `Lane`) in which these tasks wait while they are pending. The
+        # reference is valid only while at least one of them waits there.
+        self.head: Head | None = None
+        # A cache of the gates (concurrency and rate limiters) that apply to these tasks. It is
+        # valid while `gates_version` equals `FlowControl.version`.
+        self.gates: tuple[tuple[Gate, int], ...] = ()
+        self.gates_version = 0
+
+    @property
+    def has_gates(self) -> bool:
+        """Whether these tasks are subject to a named limit or to a limit of their queue."""
+        home = self.home
+        return len(self.limits) > 0 or home.gate is not None or home.tenant_gates is not None
+
+    def submitted(self, pending: int, scheduled: int) -> None:
+        """Add new tasks to the counts of their namespace and queue."""
+        self.space.tally.submitted_ever += pending + scheduled
+        self.home.size += pending + scheduled
+        counts = self.space.tally.by_status
+        counts[PENDING] += pending
+        counts[SCHEDULED] += scheduled
+        counts = self.home.by_status
+        counts[PENDING] += pending
+        counts[SCHEDULED] += scheduled
+
+    def moved(self, before: TaskStatus, status: TaskStatus) -> None:
+        """Update the counts of the namespace and the queue after a change of status."""
+        counts = self.space.tally.by_status
+        counts[before] -= 1
+        counts[status] += 1
+        counts = self.home.by_status
+        counts[before] -= 1
+        counts[status] += 1
+
+    def __repr__(self) -> str:
+        return repr(self.plain)
+
+
+class Kinds:
+    """The `SharedKind` records of all stored tasks. Tasks with equal `Kind` values share one."""
+
+    __slots__ = ("_newest", "shared")
+
+    def __init__(self) -> None:
+        self.shared: dict[Kind, SharedKind] = {}
+        # A cache of the record that was looked up last for each tenant. The next task usually needs
+        # the same record, and an identity check is much faster than hashing a `Kind`.
+        self._newest: dict[str | None, SharedKind] = {}
+
+    def find(self, kind: Kind) -> SharedKind | None:
+        """The shared record for *kind*, or None if no stored task uses one."""
+        newest = self._newest.get(kind.tenant)
+        if newest is not None and newest.plain is kind:
+            return newest
+        shared = self.shared.get(kind)
+        if shared is not None:
+            self._newest[kind.tenant] = shared
+        return shared
+
+    def add(self, shared: SharedKind) -> None:
+        """Add a new record, before the first task uses it."""
+        self.shared[shared.plain] = self._newest[shared.tenant] = shared
+
+    def remove(self, shared: SharedKind) -> None:
+        """Remove a record after the last task that used it was removed."""
+        del self.shared[shared.plain]
+        if self._newest.get(shared.tenant) is shared:
+            del self._newest[shared.tenant]
+
+
+# In the compiled form, `acyclic` hides an object from the garbage collector. This saves 16 bytes
+# and the collector's time for each task. `memory/freeing.py` frees these objects.
+@mypyc_attr(acyclic=True)
+@dataclass(slots=True, eq=False)
+class Run:
+    """Data about a task's runs. Details are kept only for the newest run.
+
+    The record is created when the task's status first changes. `deliveries` counts all leases of
+    the task. `attempts` counts only the runs that failed.
+    """
+
+    worker_id: str | None = None
+    lease_token: int | None = None  # The token of the newest lease; kept after the task ends.
+    # The lease token of the last accepted result or failure. It is used to detect duplicates.
+    accepted_token: int | None = None
+    # The lease token of a lost worker. A result or failure with this token is still accepted until
+    # the task is leased again.
+    late_token: int | None = None
+    started_at_ms: int | None = None
+    finished_at_ms: int | None = None
+    retry_at_ms: int | None = None
+    leased_at_ms: int | None = None  # Cluster time of the newest lease.
+    attempts: int = 0
+    deliveries: int = 0
+    # How many workers in a row were lost while they ran the task. If `is_suspect` or `losses` is
+    # set, only workers that had no other task are counted.
+    killed: int = 0
+    cancel_requested: bool = False
+    progress: bytes | None = None
+    progress_content_type: str | None = None
+    result: bytes | None = None
+    result_content_type: str | None = None
+    error: str | None = None
+    # Transitions after the submission, packed by `event_history.py`.
+    timeline: tuple[Any, ...] = (0,)
+    # Whether the task may have crashed its workers: see `suspects.py`.
+    is_suspect: bool = False
+    # The `Worker.number` of each worker that has failed to start the task since its last attempt.
+    unstarted_by: tuple[int, ...] = ()
+    # The exceptions of the newest failed attempts, oldest first.
+    exceptions: tuple[RaisedException, ...] = ()
+    code_version: str | None = None  # The version of the code that ran the task last.
+    losses: int = 0  # How many workers in a row were lost while they ran the task.
+    # For a suspect: how many suspects its worker may hold, including this one. 0: it is on trial.
+    suspects_max: int = 0
+    # How many workers were lost while they ran the task on trial, and other tasks beside it.
+    killed_in_company: int = 0
+    witness_of: str | None = None  # The task on trial beside which this one lost its last worker.
+    timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
+
+
+@mypyc_attr(acyclic=True)
+@dataclass(slots=True, eq=False)
+class Task:
+    """One task. It has few fields to save memory, since a million tasks may be waiting."""
+
+    id: str
+    payload: bytes
+    kind: SharedKind
+    extras: Extras | None
+    status: TaskStatus
+    created: Moment
+    number: int  # Increases in the order of submission.
+    turn: int = 0  # Sort key of waiting tasks, the lowest first: see `turn_of`.
+    run_at_ms: int | None = None
+    expires_at_ms: int | None = None  # Wall time at which the task expires if still waiting.
+    # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
+    is_dated: bool = False
+    # Whether the task holds the lock on its ordering key. While it does, other tasks with the same
+    # key must wait (see `keys.py`).
+    has_key: bool = False
+    is_past_date: bool = False  # Whether `run_at_ms` was a date that had passed at submission.
+    run: Run | None = None
+    # The time of the task's next start, retry, expiry or removal, encoded by `due_key`. It is wall
+    # time, except that a task waiting for a `run_at` date uses calendar time.
+    timer: int | None = None
+
+
+def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, number: int) -> Task:
+    """Return a pending task with default values.
+
+    Unlike `Task.__init__`, this function can be compiled by mypyc.
+    """
+    task = Task.__new__(Task)
+    task.id, task.payload, task.kind = id_, payload, kind
+    task.status, task.created, task.number, task.turn = PENDING, created, number, 0
+    task.extras = task.run_at_ms = task.expires_at_ms = task.run = task.timer = None
+    task.is_dated = task.has_key = task.is_past_date = False
+    return task
+
+
+def blank_run() -> Run:
+    """Return the same as `Run()`. Unlike `Run.__init__`, this function can be compiled by mypyc."""
+    run = Run.__new__(Run)
+    run.worker_id = run.lease_token = run.accepted_token = run.late_token = run.timeout = None
+    run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
+    run.progress = run.progress_content_type = run.result = run.result_content_type = None
+    run.error = run.code_version = run.witness_of = None
+    run.attempts = run.deliveries = run.killed = 0
+    run.losses = run.suspects_max = run.killed_in_company = 0
+    run.cancel_requested = run.is_suspect = False
+    run.timeline = (0,)
+    run.unstarted_by = run.exceptions = ()
+    return run
+
+
+def key_of(task: Task) -> str | None:
+    """The ordering key of *task*, if it has one."""
+    return None if task.extras is None else task.extras.key

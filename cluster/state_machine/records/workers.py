@@ -1,0 +1,53 @@
+"""The record of a worker. It is plain data, like the records of tasks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from quorate.cluster.state_machine.model import WorkerStatus
+
+
+@dataclass(slots=True, eq=False)
+class Worker:
+    """A worker's session. Its leases have no deadlines of their own and expire with the session."""
+
+    id: str
+    name: str
+    namespace: str
+    queues: tuple[str, ...]
+    types: tuple[str, ...]  # If empty, the worker accepts all types.
+    tags: tuple[str, ...]
+    slots: int
+    node: str  # The node that the worker is connected to, or that last received its heartbeat.
+    status: WorkerStatus
+    started_at_ms: int  # Wall time.
+    last_heartbeat_ms: int  # Wall time.
+    # The cluster time at which the session expires. For a lost worker, the time at which its record
+    # is removed.
+    deadline_ms: int
+    leases: dict[int, str]  # Lease token -> task id, oldest lease first.
+    # The sequence number of the latest `Offer`. Offers with a lower number are ignored.
+    epoch: int = 0
+    free_slots: int = 0  # How many more tasks the worker's latest `Offer` allows.
+    is_standing: bool = False  # Whether a freed slot is refilled without a new `Offer`.
+    tasks_processed: int = 0
+    number: int = 0  # Increases in the order of registration.
+    asked: int = 0  # The number of slots in the latest `Offer`.
+    # The highest lease token in the cluster when the worker's latest `Offer` was applied. The
+    # leases granted since then have higher tokens.
+    epoch_token: int = 0
+    # The token of the worker's newest lease. Among equally loaded workers, the worker with the
+    # lowest token gets the next task.
+    newest_token: int = 0
+    is_silent: bool = False  # If true, the worker gets no tasks until it sends a message.
+    # If true, the worker gets no other tasks, so that a task can run alone: see `isolation.py`.
+    is_reserved: bool = False
+    blocked_slots: int = 0  # How many slots cannot take tasks, according to the last heartbeat.
+    code_version: str | None = None  # The version of the user's program, if the worker states it.
+    attempts_failed: int = 0  # How many attempts failed. They also count in `tasks_processed`.
+    # How many tasks of each type the worker wants to prefetch: see `Offer`.
+    ahead: tuple[tuple[str, int], ...] = ()
+    has_child_processes: bool = False  # Whether all handlers run in child processes.
+    reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
+    # The worker's sort key in its worker group. It is set only while the worker has free slots.
+    seat: tuple[int, int, int] | None = None
