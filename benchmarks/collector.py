@@ -62,7 +62,7 @@ async def measure(tasks: int, *, is_tidied: bool) -> dict[str, float]:
         copy = loader.finish()
         watching.cancel()
         gc.callbacks.remove(collects)
-    assert len(copy.state.spaces["default"].tasks) == tasks // 1_000 * 1_000
+    assert len(copy.state.namespaces["default"].tasks) == tasks // 1_000 * 1_000
     return {name: round(value, 1) for name, value in longest.items()}
 
 

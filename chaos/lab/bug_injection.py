@@ -28,7 +28,7 @@ APPLY_SECONDS = 0.02
 
 
 def _priorities_ignored(stack: ExitStack) -> None:
-    replace(stack, transitions, "turn_of", lambda _original: lambda place, _priority: place)
+    replace(stack, transitions, "sort_key_of", lambda _original: lambda arrival, _priority: arrival)
 
 
 def _flush_forgotten(stack: ExitStack) -> None:

@@ -20,10 +20,10 @@ from quorate.cluster.replication.leader import Duty, Leading
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
-from quorate.cluster.state_machine.schedules.due_moments import CAUGHT_UP_MAX, ON_TIME_MS
+from quorate.cluster.state_machine.schedules.due_occurrences import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
 from quorate.cluster.state_machine.schedules.records import (
-    MOMENTS_MIN,
+    OCCURRENCES_MIN,
     ScheduleKey,
     Schedules,
     Timing,
@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.schedules.records import (
 
 logger = logging.getLogger(__name__)
 
-# Due times are computed this far in advance, or further if needed to get `MOMENTS_MIN` of them.
+# Due times are computed this far in advance, or further if needed to get `OCCURRENCES_MIN` of them.
 AHEAD_MS = 60_000
 MOMENTS_MAX = 60  # The maximum number of future due times that are planned for a schedule.
 # How many schedules the planner works on at a time, and how many plans one command may contain.
@@ -146,7 +146,7 @@ def _plan(schedule: Unplanned, now_ms: int) -> _Work:
     """Compute the next due times. Keep only as many overdue ones as `catch_up` allows."""
     late_ms = now_ms - ON_TIME_MS - schedule.jitter_ms
     late_max = CAUGHT_UP_MAX[schedule.catch_up]
-    found = deque(schedule.moments)
+    found = deque(schedule.occurrences)
     missed = missed_until_ms = 0
     is_last_known = True
     newest_ms = found[-1] if found else schedule.after_ms
@@ -181,14 +181,14 @@ def _late_intervals(timing: Timing, after_ms: int, until_ms: int) -> range:
 
 def _compare(schedule: Unplanned, now_ms: int) -> _Work:
     """Replan a schedule if its stored due times differ from those that this host computes."""
-    for plan in _plan(schedule._replace(moments=()), now_ms):
-        known = schedule.moments[: len(plan.moments)] if plan is not None else ()
-        if plan is None or plan.moments[: len(known)] != known:
+    for plan in _plan(schedule._replace(occurrences=()), now_ms):
+        known = schedule.occurrences[: len(plan.occurrences)] if plan is not None else ()
+        if plan is None or plan.occurrences[: len(known)] != known:
             yield plan
 
 
 def _is_enough(found: deque[int], now_ms: int) -> bool:
-    if len(found) < MOMENTS_MIN or found[-MOMENTS_MIN] <= now_ms:
+    if len(found) < OCCURRENCES_MIN or found[-OCCURRENCES_MIN] <= now_ms:
         return False
     return found[-1] > now_ms + AHEAD_MS or (
         len(found) >= MOMENTS_MAX and found[-MOMENTS_MAX] > now_ms

@@ -142,7 +142,7 @@ class Entry(NamedTuple):
     worker_id: str | None = None
     lease_token: int | None = None
     attempt: int | None = None
-    error: str | None = None  # Shortened to `ERROR_TOLD_MAX` characters, as in events.
+    error: str | None = None  # Shortened to `EVENT_ERROR_MAX` characters, as in events.
 
 
 def extended(timeline: Packed, entry: PackedEntry) -> Packed:

@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 # The error message in an event is truncated to this many characters. The task keeps the whole
 # error.
-ERROR_TOLD_MAX: Final = 256
+EVENT_ERROR_MAX: Final = 256
 
 
 class Position(NamedTuple):

@@ -72,11 +72,11 @@ def _check(state: State) -> Iterator[str]:
         )
     if state.ring.bytes_used != sum(map(event_history.bytes_of, kept)):
         yield f"the events are wrongly counted as {state.ring.bytes_used} bytes"
-    places = [state.ring.dropped, *(event.position for event in kept)]
-    if any(before >= after for before, after in pairwise(places)):
+    positions = [state.ring.dropped, *(event.position for event in kept)]
+    if any(before >= after for before, after in pairwise(positions)):
         yield "the events are not in order"
-    if places[-1].index > state.now.index:
-        yield f"an event has index {places[-1].index}, above the newest entry {state.now.index}"
+    if positions[-1].index > state.now.index:
+        yield f"an event has index {positions[-1].index}, above the newest entry {state.now.index}"
 
 
 EVENTS = Part(

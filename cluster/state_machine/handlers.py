@@ -9,7 +9,7 @@ import quorate.cluster.state_machine.general_commands
 import quorate.cluster.state_machine.operations.bulk_operations
 import quorate.cluster.state_machine.operations.queries
 import quorate.cluster.state_machine.schedules.changes
-import quorate.cluster.state_machine.schedules.due_moments
+import quorate.cluster.state_machine.schedules.due_occurrences
 import quorate.cluster.state_machine.schedules.queries
 import quorate.cluster.state_machine.scheduling.paused_queues
 import quorate.cluster.state_machine.scheduling.queries

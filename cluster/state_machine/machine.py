@@ -32,10 +32,10 @@ from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.memory.freeing import let_go
+from quorate.cluster.state_machine.memory.freeing import free_gradually
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.records.tasks import Moment
+from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 
@@ -157,7 +157,7 @@ class StateMachine:
         """
         state = self.state
         before = state.now
-        state.now = Moment(
+        state.now = EntryStamp(
             index,
             term,
             max(before.cluster_ms, cluster_time_ms),
@@ -199,7 +199,7 @@ class StateMachine:
         before = self.state
         self.state = other.state
         self.state_hash = other.state_hash
-        return let_go(before)
+        return free_gradually(before)
 
     def seal(self, raw: bytes, outcome: bytes) -> None:
         """Add an entry and its packed outcome to the running `state_hash`."""

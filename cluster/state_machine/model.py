@@ -78,31 +78,31 @@ RaisedException = tuple[int, int, bytes, str | None]
 
 # For each `AGEING_MS` of cluster time that a task waits, it effectively gains one priority level.
 AGEING_MS: Final = 300_000
-# A *place* is a unique, increasing sequence number derived from cluster time. A task gets one when
-# it becomes pending, to record the order of arrival. It gets another when it ends, to record the
-# order in which tasks ended.
-PLACES_PER_MS: Final = 1 << 20
-# The minimum gap between two `place` numbers. It is larger than the number of priorities.
-PLACE_STEP: Final = 1 << 4
-_TURNS_PER_LEVEL: Final = AGEING_MS * PLACES_PER_MS + 1
+# An *arrival number* is a unique, increasing sequence number derived from cluster time. A task gets
+# one when it becomes pending, to record the order of arrival. It gets another when it ends, to
+# record the order in which tasks ended.
+ARRIVALS_PER_MS: Final = 1 << 20
+# The minimum gap between two arrival numbers. It is larger than the number of priorities.
+ARRIVAL_STEP: Final = 1 << 4
+_KEYS_PER_LEVEL: Final = AGEING_MS * ARRIVALS_PER_MS + 1
 
-by_turn: Final = attrgetter("turn")
+by_sort_key: Final = attrgetter("sort_key")
 
 
-def turn_of(place: int, priority: int) -> int:
-    """The sort key of a waiting task, computed from its arrival number (*place*) and priority.
+def sort_key_of(arrival: int, priority: int) -> int:
+    """The sort key of a waiting task, computed from its arrival number and priority.
 
     One priority level counts as much as arriving `AGEING_MS` earlier.
 
-    No two tasks get the same key. Arrival numbers are multiples of `PLACE_STEP`, and the `+ 1` in
-    `_TURNS_PER_LEVEL` gives each priority a different remainder modulo `PLACE_STEP`.
+    No two tasks get the same key. Arrival numbers are multiples of `ARRIVAL_STEP`, and the `+ 1` in
+    `_KEYS_PER_LEVEL` gives each priority a different remainder modulo `ARRIVAL_STEP`.
     """
-    return place - priority * _TURNS_PER_LEVEL
+    return arrival - priority * _KEYS_PER_LEVEL
 
 
-def place_of(turn: int, priority: int) -> int:
-    """The inverse of `turn_of`: recover a task's arrival number from its sort key."""
-    return turn + priority * _TURNS_PER_LEVEL
+def arrival_of(sort_key: int, priority: int) -> int:
+    """The inverse of `sort_key_of`: recover a task's arrival number from its sort key."""
+    return sort_key + priority * _KEYS_PER_LEVEL
 
 
 def due_key(ms: int, number: int) -> int:

@@ -7,7 +7,7 @@ use any log position or lease token that the old one may have used since then.
 from __future__ import annotations
 
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.records.tasks import Moment
+from quorate.cluster.state_machine.records.tasks import EntryStamp
 
 # The new log index and lease token are at least this much higher than those in the backup.
 LEAP = 1_000_000_000
@@ -24,7 +24,7 @@ def leap(machine: StateMachine, *, log_index: int, wall_ms: int) -> None:
     state = machine.state
     now = state.now
     index = max(log_index + LEAP, wall_ms * ENTRIES_PER_MS)
-    state.now = Moment(index, now.term, now.cluster_ms, now.wall_ms)
+    state.now = EntryStamp(index, now.term, now.cluster_ms, now.wall_ms)
     state.newest_token = max(state.newest_token + LEAP, wall_ms * LEASES_PER_MS)
     for part in state.parts:
         if part.new_cluster is not None:

@@ -1,8 +1,8 @@
 """The records that describe a submitted task: its fields, options and deduplication settings.
 
-Plain data. Logs and snapshots contain these records. So a new option is added at
-the end of `Kind` or `Extras`, with a default that means "not set". The `values_of_…` functions omit
-newer fields that are not set, so that older releases can read the records.
+Plain data. Logs and snapshots contain these records. So a new option is added at the end of `Kind`
+or `Extras`, with a default that means "not set". The `values_of_…` functions omit newer fields that
+are not set, so that older releases can read the records.
 """
 
 from __future__ import annotations
@@ -167,7 +167,9 @@ class TypeOptions(NamedTuple):
 
 
 # The bit of each option in `Kind.left_out`.
-LEFT_OUT_BITS: Final = {name: 1 << place for place, name in enumerate(TypeOptions._fields[1:])}
+LEFT_OUT_BITS: Final = {
+    name: 1 << position for position, name in enumerate(TypeOptions._fields[1:])
+}
 TYPE_OPTIONS_FIELDS_V3: Final = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")
 

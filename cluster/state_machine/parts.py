@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ class NamespaceSection:
     """Like `Section`, but stored once for each namespace."""
 
     name: str
-    dump: Callable[[State, Space], Contents]
+    dump: Callable[[State, Namespace], Contents]
     load: Callable[..., None]
 
 
@@ -152,7 +152,7 @@ class Loading:
 
     # The namespace that is being read; not set before the first one.
     namespace: str
-    space: Space
+    namespace_record: Namespace
 
     def __init__(self, state: State) -> None:
         self.state = state

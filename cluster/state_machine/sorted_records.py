@@ -45,8 +45,8 @@ class Ordered(Generic[R]):
         blocks = self._blocks
         for at in range(min(self._block_of(bound), len(blocks) - 1), -1, -1):
             block = blocks[at]
-            for place in range(bisect_left(block, bound, key=self._key) - 1, -1, -1):
-                yield block[place]
+            for position in range(bisect_left(block, bound, key=self._key) - 1, -1, -1):
+                yield block[position]
 
     def after(self, bound: Any) -> Iterator[R]:
         """The records with keys above *bound*, ascending.
@@ -56,8 +56,8 @@ class Ordered(Generic[R]):
         blocks = self._blocks
         for at in range(self._block_of(bound), len(blocks)):
             block = blocks[at]
-            for place in range(bisect_right(block, bound, key=self._key), len(block)):
-                yield block[place]
+            for position in range(bisect_right(block, bound, key=self._key), len(block)):
+                yield block[position]
 
     def add(self, record: R) -> None:
         """Insert *record* at its position."""
@@ -102,15 +102,15 @@ class Ordered(Generic[R]):
     def remove(self, record: R) -> None:
         """Remove *record*, which must be present."""
         blocks = self._blocks
-        at = place = 0
+        at = position = 0
         block = blocks[0]
         if block[0] is not record:
             key = self._key(record)
             at = self._block_of(key)
             block = blocks[at]
-            place = bisect_left(block, key, key=self._key)
-            assert block[place] == record, f"{record} is missing"
-        del block[place]
+            position = bisect_left(block, key, key=self._key)
+            assert block[position] == record, f"{record} is missing"
+        del block[position]
         if not block:
             del blocks[at]
             del self._floors[at]

@@ -14,16 +14,16 @@ from typing import Final, TypeVar
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
-from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.records.tasks import Kinds, Moment, SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import EntryStamp, Kinds, SharedKind, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
@@ -60,8 +60,9 @@ class State:
         "lost",
         "machine_version",
         "memory_bytes_max",
+        "namespaces",
+        "newest_arrival",
         "newest_number",
-        "newest_place",
         "newest_token",
         "now",
         "parts",
@@ -70,7 +71,6 @@ class State:
         "ring",
         "sessions",
         "set_backs",
-        "spaces",
         "term_starts",
         "timeouts",
         "timers",
@@ -90,7 +90,7 @@ class State:
         # `memory/quota.py` limits it.
         self.bytes_used = 0
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
-        self.now = Moment(0, 0, 0, 0)  # The position and times of the newest entry.
+        self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
         # Who sent the command that is being applied, if it is wrapped in `Signed`.
         self.actor: str | None = None
@@ -105,13 +105,13 @@ class State:
         self.term_starts: tuple[tuple[int, int], ...] = ()
         self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
         self.machine_version = 1  # The state machine version in use: see `versions.py`.
-        self.spaces: dict[str, Space] = {}
+        self.namespaces: dict[str, Namespace] = {}
         self.kinds = Kinds()
         self.flow = FlowControl()
         self.ready = Ready(self.flow)
         self.groups = WorkerGroups()
         self.newest_number = 0  # These counters only increase.
-        self.newest_place = 0
+        self.newest_arrival = 0
         self.newest_token = 0
 
         # The workers, keyed by worker number, with the earliest deadline first. Renewing a session
@@ -131,38 +131,38 @@ class State:
         found: R = self.records[records]
         return found
 
-    def space(self, namespace: str) -> Space:
+    def namespace(self, namespace: str) -> Namespace:
         """The namespace's data. An unknown namespace gets a temporary empty record."""
-        return self.spaces.get(namespace) or Space()
+        return self.namespaces.get(namespace) or Namespace()
 
-    def open_space(self, namespace: str) -> Space:
+    def open_namespace(self, namespace: str) -> Namespace:
         """The namespace's data, created if there is none."""
-        space = self.spaces.get(namespace)
-        if space is None:
-            space = self.spaces[namespace] = Space()
-        return space
+        namespace_record = self.namespaces.get(namespace)
+        if namespace_record is None:
+            namespace_record = self.namespaces[namespace] = Namespace()
+        return namespace_record
 
     def open_kind(self, plain: Kind) -> SharedKind:
         """Create the `SharedKind` for *plain*, which must not have one yet."""
-        space = self.open_space(plain.namespace)
-        kind = SharedKind(plain, space, space.queues.open(plain.queue))
+        namespace = self.open_namespace(plain.namespace)
+        kind = SharedKind(plain, namespace, namespace.queues.open(plain.queue))
         self.kinds.add(kind)
         return kind
 
     def task(self, namespace: str, task_id: str) -> Task | None:
         """The task, if it exists."""
-        space = self.spaces.get(namespace)
-        return None if space is None else space.tasks.get(task_id)
+        namespace_record = self.namespaces.get(namespace)
+        return None if namespace_record is None else namespace_record.tasks.get(task_id)
 
     def all_tasks(self) -> Iterator[Task]:
         """All tasks. Their order differs between nodes, so use this only to check invariants."""
-        for space in self.spaces.values():
-            yield from space.tasks.values()
+        for namespace in self.namespaces.values():
+            yield from namespace.tasks.values()
 
     def all_workers(self) -> Iterator[Worker]:
         """All workers, including the lost ones."""
-        for space in self.spaces.values():
-            yield from space.workers.values()
+        for namespace in self.namespaces.values():
+            yield from namespace.workers.values()
 
     def task_opened(self, task: Task) -> None:
         """Tell the parts that a task was submitted or is retried."""
@@ -221,7 +221,7 @@ class State:
         if run is not None and (worker_id is not None or attempt is not None):
             token = run.lease_token
         if error is not None:
-            error = error[:ERROR_TOLD_MAX]
+            error = error[:EVENT_ERROR_MAX]
         events = self.events
         # `_new` is three times as fast as `Event(…)`, and each task has at least three events.
         event = _new(
@@ -283,7 +283,7 @@ class State:
                 queue=queue,
                 status=status,
                 worker_id=worker_id,
-                error=None if error is None else error[:ERROR_TOLD_MAX],
+                error=None if error is None else error[:EVENT_ERROR_MAX],
                 node=node,
                 schedule=schedule,
                 by=self.actor,

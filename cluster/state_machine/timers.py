@@ -22,7 +22,7 @@ def run_timers(state: State) -> int:
     """Run as many due actions as the log entry's work budget allows. Return how many ran."""
     parts = state.parts
     if state.flow.timers.first is not None:
-        _open_gates(state)
+        _open_limiters(state)
     before = state.units_left
     _apply(state, parts.urgent, before)
     left = state.units_left
@@ -41,9 +41,9 @@ def next_cluster_ms(state: State) -> int | None:
     next_ms = state.now.cluster_ms if state.groups.fresh else None
     if state.groups.reserved and state.machine_version >= suspects.HALVING_FROM:
         next_ms = _earlier(next_ms, isolation.next_ms(state))
-    gate = state.flow.timers.first
-    if gate is not None and gate.timer is not None:
-        next_ms = _earlier(next_ms, gate.timer[0])
+    limiter = state.flow.timers.first
+    if limiter is not None and limiter.timer is not None:
+        next_ms = _earlier(next_ms, limiter.timer[0])
     return _earliest(state, state.parts.cluster_deadlines, next_ms)
 
 
@@ -74,15 +74,17 @@ def _apply(state: State, rules: tuple[_Rule, ...], units_max: int) -> None:
             state.units_left -= 1
 
 
-def _open_gates(state: State) -> None:
+def _open_limiters(state: State) -> None:
     """Unblock the tasks whose rate limit now allows them to start.
 
-    All due gates (rate limiters) are opened, regardless of the work budget `UNITS_MAX`. Loading a
+    All due limiters are opened, regardless of the work budget `UNITS_MAX`. Loading a
     snapshot also opens all of them. If this function left some closed, a running node would diverge
     from a node that has just restarted.
     """
-    while (gate := state.flow.timers.first) is not None and by_timer(gate)[0] <= state.flow.now_ms:
-        usage.reopen(state, gate)
+    while (limiter := state.flow.timers.first) is not None and by_timer(limiter)[
+        0
+    ] <= state.flow.now_ms:
+        usage.reopen(state, limiter)
 
 
 def _lease(state: State) -> None:

@@ -467,7 +467,7 @@ def _ended(command: PutSchedule) -> ScheduleView:
         is_paused=False,
         note=None,
         after_ms=0,
-        moments=(),
+        occurrences=(),
         is_last_known=True,
         queued_ms=None,
         backlog=0,
@@ -530,7 +530,7 @@ def _schedule(view: ScheduleView) -> ScheduleResponse:
         "backlog": view.backlog,
         "last": last
         and {
-            "at": timestamps.written(last.moment_ms),
+            "at": timestamps.written(last.occurrence_ms),
             "task_id": last.task_id,
             "status": last.status or GONE,
         },
@@ -549,13 +549,13 @@ def _task(definition: Definition) -> dict[str, object]:
 
 def _is_unplanned(view: ScheduleView) -> bool:
     """Whether `_schedule` must compute the next due times, which can take 20 ms."""
-    return not (view.is_paused or view.moments or view.is_last_known)
+    return not (view.is_paused or view.occurrences or view.is_last_known)
 
 
 def _next(view: ScheduleView) -> Sequence[int]:
     """The next due times. If the leader has not computed them yet, this node computes them."""
     if not _is_unplanned(view):
-        return () if view.is_paused else view.moments[:NEXT_SHOWN]
+        return () if view.is_paused else view.occurrences[:NEXT_SHOWN]
     try:
         found: Iterable[int] = moments(view.definition.timing, after_ms=view.after_ms)
         return tuple(islice(found, NEXT_SHOWN))

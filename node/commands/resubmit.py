@@ -72,7 +72,7 @@ def resubmit(
     machine = (read_directory(source) if source.is_dir() else read_backup(source)).machine
     tasks = (
         task
-        for task in machine.state.space(DEFAULT_NAMESPACE).listing
+        for task in machine.state.namespace(DEFAULT_NAMESPACE).listing
         if task.created.index >= from_index
         and (has_finished or not task.status.is_final)
         and (not queues or task.kind.queue in queues)

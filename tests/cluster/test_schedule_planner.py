@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.schedules.queries import (
     Unplanned,
 )
 from quorate.cluster.state_machine.schedules.records import (
-    MOMENTS_MIN,
+    OCCURRENCES_MIN,
     CatchUp,
     Definition,
     Overlap,
@@ -73,7 +73,7 @@ async def test_a_new_leader_corrects_moments_by_its_time_zone_data(cluster: Make
     for name in ("daily", "utc"):
         zone = "UTC" if name == "utc" else "Europe/Berlin"
         await create(leader, name, Timing(("0 9 * * *",), None, zone))
-    right = (await planned(leader, "daily")).moments
+    right = (await planned(leader, "daily")).occurrences
     schedule = leader.machine.state.of(Schedules).by_key["default", "daily"]
     wrong = tuple(moment + HOUR_MS for moment in right)
     plan = Plan(*schedule.key, schedule.number, schedule.after_ms, wrong, is_last_known=False)
@@ -83,11 +83,11 @@ async def test_a_new_leader_corrects_moments_by_its_time_zone_data(cluster: Make
     await nodes.stop("node1")
     restarted = await nodes.start("node1")
     async with asyncio.timeout(PATIENCE_SECONDS):
-        while (await planned(restarted, "daily")).moments != right:
+        while (await planned(restarted, "daily")).occurrences != right:
             await restarted.propose(Tick())
 
     assert before is not None
-    assert before.moments == wrong
+    assert before.occurrences == wrong
 
 
 async def planned(replica: Replica, name: str) -> ScheduleView:
@@ -95,7 +95,7 @@ async def planned(replica: Replica, name: str) -> ScheduleView:
     async with asyncio.timeout(PATIENCE_SECONDS):
         while True:
             view = (await replica.read(GetSchedule(name))).value
-            if view is not None and view.moments:
+            if view is not None and view.occurrences:
                 return view
             await replica.propose(Tick())
 
@@ -124,12 +124,12 @@ def plan_of(
 def test_frequent_moments_are_planned_for_a_minute() -> None:
     plan = plan_of(5 * SECOND_MS, now_ms=0)
 
-    assert plan.moments == tuple(range(5 * SECOND_MS, 66 * SECOND_MS, 5 * SECOND_MS))
-    assert len(plan_of(100, now_ms=0).moments) == MOMENTS_MAX
+    assert plan.occurrences == tuple(range(5 * SECOND_MS, 66 * SECOND_MS, 5 * SECOND_MS))
+    assert len(plan_of(100, now_ms=0).occurrences) == MOMENTS_MAX
 
 
 def test_of_rare_moments_the_next_five_are_planned() -> None:
-    moments = tuple(HOUR_MS * number for number in range(1, MOMENTS_MIN + 1))
+    moments = tuple(HOUR_MS * number for number in range(1, OCCURRENCES_MIN + 1))
 
     assert plan_of(HOUR_MS, now_ms=0) == Plan("default", "s", 1, 0, moments, is_last_known=False)
 
@@ -141,7 +141,7 @@ def test_only_late_moments_that_may_run_are_planned(catch_up: CatchUp, late: int
     now_ms = 1_000 * HOUR_MS + HOUR_MS // 2
     plan = plan_of(HOUR_MS, now_ms=now_ms, catch_up=catch_up)
 
-    assert len(plan.moments) == late + MOMENTS_MIN
+    assert len(plan.occurrences) == late + OCCURRENCES_MIN
     assert plan.missed == 1_000 - late
     assert plan.missed_until_ms == plan.missed * HOUR_MS
 
@@ -149,10 +149,10 @@ def test_only_late_moments_that_may_run_are_planned(catch_up: CatchUp, late: int
 def test_moments_within_the_jitter_are_not_late() -> None:
     plan = plan_of(HOUR_MS, now_ms=10 * HOUR_MS, jitter_ms=3 * HOUR_MS, catch_up=CatchUp.NONE)
 
-    assert plan.moments == tuple(range(7 * HOUR_MS, 16 * HOUR_MS, HOUR_MS))
+    assert plan.occurrences == tuple(range(7 * HOUR_MS, 16 * HOUR_MS, HOUR_MS))
 
 
 def test_the_last_moment_is_known_to_be_the_last() -> None:
     plan = plan_of(HOUR_MS, now_ms=0, ends_at_ms=HOUR_MS)
 
-    assert (plan.moments, plan.is_last_known) == ((HOUR_MS,), True)
+    assert (plan.occurrences, plan.is_last_known) == ((HOUR_MS,), True)

@@ -16,7 +16,7 @@ from quorate.chaos.simulation.bugs.patching import (
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.records import keys
-from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.tasks import duplicates, outcomes, overruns, transitions
@@ -27,12 +27,12 @@ PROFILE = "limited"
 
 @planted("limits-exceeded", removes="no more tasks run than a limit allows", profile=PROFILE)
 def _limits_exceeded(stack: ExitStack) -> None:
-    replace(stack, Gate, "has_room", constant(True))
+    replace(stack, Limiter, "has_room", constant(True))
 
 
 @planted("rates-exceeded", removes="no more tasks start than a rate allows", profile=PROFILE)
 def _rates_exceeded(stack: ExitStack) -> None:
-    replace(stack, Gate, "opens_ms", constant(0))
+    replace(stack, Limiter, "opens_ms", constant(0))
 
 
 @planted(
@@ -79,7 +79,7 @@ def _units_freed_at_timeout(stack: ExitStack) -> None:
 
 @planted("keys-out-of-order", removes="tasks with the same key run in order", profile=PROFILE)
 def _keys_out_of_order(stack: ExitStack) -> None:
-    replace(stack, keys, "_place", lambda original: lambda task: -original(task))
+    replace(stack, keys, "_arrival", lambda original: lambda task: -original(task))
 
 
 @planted("tenants-flooded", removes="the tenants of a queue take turns", profile=PROFILE)

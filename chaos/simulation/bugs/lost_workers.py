@@ -36,7 +36,7 @@ def _dead_workers_served(stack: ExitStack) -> None:
         def wait_longer(state: State, worker: Worker) -> None:
             original(state, worker)
             worker.is_silent = False
-            state.groups.seat_again(worker)
+            state.groups.make_available(worker)
 
         return wait_longer
 
@@ -53,7 +53,7 @@ def _deaths_charged_to_all(stack: ExitStack) -> None:
         def charge(state: State, worker: Worker) -> None:
             original(state, worker)
             for task_id in worker.leases.values():
-                run = state.spaces[worker.namespace].tasks[task_id].run
+                run = state.namespaces[worker.namespace].tasks[task_id].run
                 assert run is not None, "a running task must have `run` set"
                 run.killed = run.losses
 

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.records import ready_tasks, type_options
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import by_seat
+from quorate.cluster.state_machine.records.worker_groups import by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
@@ -43,7 +43,7 @@ def _silent_nodes_served(stack: ExitStack) -> None:
             for group in sub_queue.partition.groups
             if group.serves(sub_queue.type)
         ]
-        return min((worker for worker in workers if worker is not None), key=by_seat, default=None)
+        return min((worker for worker in workers if worker is not None), key=by_load, default=None)
 
     replace(stack, scheduler, "least_loaded", lambda _original: least_loaded)
 
@@ -75,7 +75,7 @@ def _paused_queues_served(stack: ExitStack) -> None:
 def _draining_workers_served(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def drain(state: State, command: Drain) -> Any:
-            worker = state.space(command.namespace).workers.get(command.worker_id)
+            worker = state.namespace(command.namespace).workers.get(command.worker_id)
             if worker is None:
                 return original(state, command)
             return Draining(tuple(worker.leases.values()))

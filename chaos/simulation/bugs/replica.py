@@ -177,7 +177,7 @@ def _late_completion_accepted(stack: ExitStack) -> None:
 def _submit_ids_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def submit(state: State, command: Submit) -> Any:
-            known = state.spaces.get("default")
+            known = state.namespaces.get("default")
             for new in command.tasks if known is not None else ():
                 if known.tasks.get(new.id) is not None:  # type: ignore[union-attr]
                     del known.tasks[new.id]  # type: ignore[union-attr]

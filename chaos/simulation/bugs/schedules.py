@@ -12,7 +12,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, s
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.schedules import due_moments, records
+from quorate.cluster.state_machine.schedules import due_occurrences, records
 from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
 from quorate.cluster.state_machine.state import State
 
@@ -33,10 +33,10 @@ def _moments_repeated(stack: ExitStack) -> None:
 
     def submit(state: State, schedule: Schedule, moment_ms: int, _now_ms: int) -> bool:
         task_id = records.task_id_of(schedule.key, state.newest_number)
-        return not isinstance(due_moments.submit(state, schedule, moment_ms, task_id), Refused)
+        return not isinstance(due_occurrences.submit(state, schedule, moment_ms, task_id), Refused)
 
     replace(stack, schedule_planner, "moments", make)
-    replace(stack, due_moments, "_submit", lambda _original: submit)
+    replace(stack, due_occurrences, "_submit", lambda _original: submit)
 
 
 @planted("moments-run-early", removes="no scheduled task runs before it is due", profile=PROFILE)
@@ -50,7 +50,7 @@ def _moments_run_early(stack: ExitStack) -> None:
     profile=PROFILE,
 )
 def _missed_moments_forgotten(stack: ExitStack) -> None:
-    replace(stack, due_moments, "_miss", constant(None))
+    replace(stack, due_occurrences, "_miss", constant(None))
 
 
 @planted(
@@ -62,9 +62,9 @@ def _late_moments_run(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
         return lambda _schedule, late, _now_ms: late
 
-    replace(stack, due_moments, "_late_runs", make)
+    replace(stack, due_occurrences, "_late_runs", make)
     # The leader's planner would still drop most overdue tasks, so raise its catch-up limit too.
-    everything = dict.fromkeys(CatchUp, due_moments.CAUGHT_UP_MAX[CatchUp.ALL])
+    everything = dict.fromkeys(CatchUp, due_occurrences.CAUGHT_UP_MAX[CatchUp.ALL])
     replace(stack, schedule_planner, "CAUGHT_UP_MAX", lambda _original: everything)
 
 
@@ -74,14 +74,14 @@ def _late_moments_run(stack: ExitStack) -> None:
     profile=PROFILE,
 )
 def _schedules_overlap(stack: ExitStack) -> None:
-    replace(stack, due_moments, "_take", lambda _original: due_moments._submit)
+    replace(stack, due_occurrences, "_take", lambda _original: due_occurrences._submit)
 
 
 @planted(
     "missed-moments-skipped", removes="missed due times do not skip each other", profile=PROFILE
 )
 def _missed_moments_skipped(stack: ExitStack) -> None:
-    replace(stack, due_moments, "_has_backlog", constant(False))
+    replace(stack, due_occurrences, "_has_backlog", constant(False))
 
 
 @planted(
@@ -109,4 +109,4 @@ def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
     profile=PROFILE,
 )
 def _schedule_queue_unresolved(stack: ExitStack) -> None:
-    replace(stack, due_moments, "TYPE_QUEUES_FROM", lambda version: version + 100)
+    replace(stack, due_occurrences, "TYPE_QUEUES_FROM", lambda version: version + 100)

@@ -253,5 +253,5 @@ class Promises:
                     )
 
     def _workers(self) -> Iterator[Worker]:
-        for space in self._machine.state.spaces.values():
+        for space in self._machine.state.namespaces.values():
             yield from space.workers.values()

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
     ScheduleChanged,
 )
-from quorate.cluster.state_machine.schedules.due_moments import BACKLOG_FROM, FULL_PAUSE_MS
+from quorate.cluster.state_machine.schedules.due_occurrences import BACKLOG_FROM, FULL_PAUSE_MS
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches.queries import GetTask
@@ -218,7 +218,9 @@ class SchedulePromises:
     def _is_queue_full(self, definition: Definition) -> bool:
         kind = definition.kind
         state = self._machine.state
-        queue = state.space(kind.namespace).queues.by_name.get(state.type_options.queue_of(kind))
+        queue = state.namespace(kind.namespace).queues.by_name.get(
+            state.type_options.queue_of(kind)
+        )
         if queue is None or queue.settings.max_length is None:
             return False
         return queue.waiting >= queue.settings.max_length

@@ -66,7 +66,7 @@ class Suspicions:
         if self._machine.version >= HALVING_FROM:
             return
         # Whatever the former rules have counted against a task stays valid.
-        for task in self._machine.state.space(DEFAULT_NAMESPACE).tasks.values():
+        for task in self._machine.state.namespace(DEFAULT_NAMESPACE).tasks.values():
             if task.run is not None and task.run.is_suspect:
                 self._losses[task.id] = _Losses(alone=task.run.killed, is_suspected=True)
             else:
@@ -95,7 +95,9 @@ class Suspicions:
                     f"{task_id} is a suspect after {losses.count} lost workers",
                 )
         for worker, task_id, since_ms in self._trials():
-            is_reserved = self._machine.state.space(DEFAULT_NAMESPACE).workers[worker].is_reserved
+            is_reserved = (
+                self._machine.state.namespace(DEFAULT_NAMESPACE).workers[worker].is_reserved
+            )
             if is_reserved and since_ms + MINUTE_MS <= self._machine.cluster_time_ms:
                 yield (
                     "a task runs alone for a minute at most",
@@ -104,7 +106,7 @@ class Suspicions:
 
     def _trials(self) -> Iterator[tuple[str, str, int]]:
         """Yield the worker, the task and the start time of each trial that is running."""
-        space = self._machine.state.space(DEFAULT_NAMESPACE)
+        space = self._machine.state.namespace(DEFAULT_NAMESPACE)
         for session in self._machine.state.sessions.values():
             for task in session.leases.values():
                 run = space.tasks[task].run or Run()

@@ -82,7 +82,7 @@ class TenantTurns:
             self._passed_by.pop(key, None)
 
     def _started(self, task: _Task) -> Iterator[Finding]:
-        queue = self._machine.state.space(DEFAULT_NAMESPACE).queues.by_name.get(task.queue)
+        queue = self._machine.state.namespace(DEFAULT_NAMESPACE).queues.by_name.get(task.queue)
         if queue is None or queue.settings != NO_SETTINGS:
             self._passed_by.clear()
             return

@@ -13,13 +13,13 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SettingsChanged,
 )
 from quorate.cluster.state_machine.model import PROCESSING
-from quorate.cluster.state_machine.records.gates import Gate
 from quorate.cluster.state_machine.records.limit_registry import (
     Limit,
     LimitKey,
     Limits,
-    tenant_gate,
+    tenant_limiter,
 )
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
@@ -47,7 +47,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
-    queues = state.open_space(command.namespace).queues
+    queues = state.open_namespace(command.namespace).queues
     known = queues.by_name.get(command.queue)
     before = NO_SETTINGS if known is None else known.settings
     if before == command.settings:
@@ -100,11 +100,11 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     limit = Limit(key, command.settings)
     flow.add(limit)
     if known is not None and known.settings.per_tenant == limit.settings.per_tenant:
-        _keep_rates(state, known.gates, limit.gate)
+        _keep_rates(state, known.limiters, limit.limiter)
     for kind in _running(state, command.namespace):
         for name, share in kind.limits:
             if name == command.name:
-                _count(state, limit.gate(kind.tenant), share)
+                _count(state, limit.limiter(kind.tenant), share)
     _ask_again(state, key)
     state.happened_to_cluster("limit_changed", error=f"limit {command.name}")
     return SettingsChanged(command.name, is_new=known is None)
@@ -135,71 +135,73 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
 
 
 def limit_queue(state: State, namespace: str, queue: Queue) -> None:
-    """Rebuild the gates that enforce a queue's own limits and its per-tenant limits."""
-    settings, former, former_of_tenants = queue.settings, queue.gate, queue.tenant_gates or {}
+    """Rebuild the limiters that enforce a queue's own limits and its per-tenant limits."""
+    settings, former, former_of_tenants = queue.settings, queue.limiter, queue.tenant_limiters or {}
     state.flow.retire([*([] if former is None else [former]), *former_of_tenants.values()])
-    queue.gate = queue.tenant_gates = None
+    queue.limiter = queue.tenant_limiters = None
     if settings.max_concurrency is not None or settings.rate is not None:
         key = ("queue", namespace, queue.name, "")
-        queue.gate = Gate(key, settings.max_concurrency, settings.rate)
-        queue.gate.used = queue.by_status[PROCESSING] + queue.overruns
+        queue.limiter = Limiter(key, settings.max_concurrency, settings.rate)
+        queue.limiter.used = queue.by_status[PROCESSING] + queue.overruns
         if former is not None:
-            queue.gate.remember(former, state.flow.now_ms)
+            queue.limiter.remember(former, state.flow.now_ms)
     if settings.tenant_concurrency is not None or settings.tenant_rate is not None:
-        queue.tenant_gates = {}
-        _keep_rates(state, former_of_tenants, lambda tenant: tenant_gate(namespace, queue, tenant))
+        queue.tenant_limiters = {}
+        _keep_rates(
+            state, former_of_tenants, lambda tenant: tenant_limiter(namespace, queue, tenant)
+        )
         for kind in _running(state, namespace):
-            if kind.home is queue:
-                _count(state, tenant_gate(namespace, queue, kind.tenant), 1)
+            if kind.queue_record is queue:
+                _count(state, tenant_limiter(namespace, queue, kind.tenant), 1)
     for partition in state.ready.by_queue.get((namespace, queue.name), ()):
-        state.flow.attach(partition, () if queue.gate is None else ((queue.gate, 1),))
+        state.flow.attach(partition, () if queue.limiter is None else ((queue.limiter, 1),))
         for sub_queue in partition.every():
             _wait_anew(state, namespace, sub_queue)
     state.groups.look_again(state.groups.by_queue.get((namespace, queue.name), ()))
 
 
 def _keep_rates(
-    state: State, former: Mapping[str | None, Gate], gate_of: Callable[[str | None], Gate]
+    state: State, former: Mapping[str | None, Limiter], limiter_of: Callable[[str | None], Limiter]
 ) -> None:
-    """Copy the rate limiter state to the new gates, so that recent task starts still count."""
-    for tenant, gate in former.items():
-        new = gate_of(tenant)
-        new.remember(gate, state.flow.now_ms)
+    """Copy the rate state to the new limiters, so that recent task starts still count."""
+    for tenant, limiter in former.items():
+        new = limiter_of(tenant)
+        new.remember(limiter, state.flow.now_ms)
         state.flow.settle(new)
 
 
-def _count(state: State, gate: Gate, share: int) -> None:
-    gate.used += share
-    state.flow.settle(gate)
+def _count(state: State, limiter: Limiter, share: int) -> None:
+    limiter.used += share
+    state.flow.settle(limiter)
 
 
 def _running(state: State, namespace: str) -> Iterator[SharedKind]:
     """Yield the `SharedKind` record of each run that uses units: leased, or timed out."""
-    space = state.space(namespace)
-    for worker in space.workers.values():
+    namespace_record = state.namespace(namespace)
+    for worker in namespace_record.workers.values():
         for task_id in worker.leases.values():
-            yield space.tasks[task_id].kind
+            yield namespace_record.tasks[task_id].kind
         for overrun in state.flow.overruns.of_worker(worker.number):
             yield overrun.kind
 
 
 def _ask_again(state: State, key: LimitKey) -> None:
-    """Update the gates of all waiting tasks that use the limit *key*."""
+    """Update the limiters of all waiting tasks that use the limit *key*."""
     for sub_queue in state.flow.sub_queues.get(key, ()):
         _wait_anew(state, key[0], sub_queue)
         state.groups.look_at(sub_queue)
 
 
 def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
-    """Attach a sub-queue to the gates of the limits that currently apply to it."""
+    """Attach a sub-queue to the limiters of the limits that currently apply to it."""
     flow = state.flow
     lanes: Iterable[Head] = (sub_queue,)
     limits: Limits = ()
     if isinstance(sub_queue, LimitedSubQueue):
         lanes, limits = sub_queue.lanes.values(), sub_queue.limits
-        flow.attach(sub_queue, flow.shared_gates(namespace, limits))
+        flow.attach(sub_queue, flow.shared_limiters(namespace, limits))
     for lane in lanes:
-        flow.attach(lane, flow.tenant_gates(namespace, lane.home, lane.tenant, limits))
+        flow.attach(lane, flow.tenant_limiters(namespace, lane.queue, lane.tenant, limits))
         lane.refresh()
     sub_queue.refresh()
 

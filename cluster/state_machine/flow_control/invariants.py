@@ -6,8 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED
-from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.limit_registry import by_timer
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.tasks import Task, key_of
@@ -16,18 +16,18 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for namespace, space in state.spaces.items():
+    for namespace, namespace_record in state.namespaces.items():
         due: defaultdict[tuple[str, str], list[Task]] = defaultdict(list)
-        for task in space.tasks.values():
+        for task in namespace_record.tasks.values():
             key = key_of(task)
             if key is not None and _takes_part(task):
                 due[task.kind.queue, key].append(task)
-        for queue in space.queues:
+        for queue in namespace_record.queues:
             yield from _keys(queue, due)
             yield from _settings(queue)
         if due:
             yield f"{namespace}: no queue contains the keys {sorted(due)}"
-    yield from _gates(state)
+    yield from _limiters(state)
     yield from _waiters(state)
     yield from _tenants(state)
 
@@ -57,74 +57,74 @@ def _settings(queue: Queue) -> Iterator[str]:
         yield f"queue {queue.name} has a copy of the default settings"
 
 
-def _gates(state: State) -> Iterator[str]:
-    """Each gate's `used` count matches the running tasks, and the list of timers is correct."""
-    used: Counter[Gate] = Counter()
-    for space in state.spaces.values():
-        for task in space.tasks.values():
+def _limiters(state: State) -> Iterator[str]:
+    """Each limiter's `used` count matches the running tasks, and the list of timers is correct."""
+    used: Counter[Limiter] = Counter()
+    for namespace in state.namespaces.values():
+        for task in namespace.tasks.values():
             if task.status is PROCESSING:
-                used.update(dict(state.flow.gates_of(task.kind)))
+                used.update(dict(state.flow.limiters_of(task.kind)))
     for overrun in state.flow.overruns.by_deadline:
-        used.update(dict(state.flow.gates_of(overrun.kind)))
-    gates = list(_all_gates(state))
-    for gate in gates:
-        if gate.used != used.pop(gate, 0):
-            yield f"gate {gate.key} counts {gate.used} units in use, which is wrong"
-        if gate.siblings is not None and not (gate.used or gate.waiters or gate.timer):
-            yield f"gate {gate.key} is stored although no task or timer needs it"
+        used.update(dict(state.flow.limiters_of(overrun.kind)))
+    limiters = list(_all_limiters(state))
+    for limiter in limiters:
+        if limiter.used != used.pop(limiter, 0):
+            yield f"limiter {limiter.key} counts {limiter.used} units in use, which is wrong"
+        if limiter.siblings is not None and not (limiter.used or limiter.waiters or limiter.timer):
+            yield f"limiter {limiter.key} is stored although no task or timer needs it"
     if used:
-        yield f"running tasks use unknown gates: {[gate.key for gate in used]}"
-    timed = [gate for gate in gates if gate.timer is not None]
+        yield f"running tasks use unknown limiters: {[limiter.key for limiter in used]}"
+    timed = [limiter for limiter in limiters if limiter.timer is not None]
     if sorted(timed, key=by_timer) != list(state.flow.timers):
-        yield "the timers of gates do not match the gates"
+        yield "the timers of limiters do not match the limiters"
 
 
 def _waiters(state: State) -> Iterator[str]:
-    """A gate is closed for a task if and only if its limit forbids the task to start."""
+    """A limiter is closed for a task if and only if its limit forbids the task to start."""
     for waiter in _all_waiters(state):
-        closed = sum(gate.waiters[waiter][1] for gate, _ in waiter.gates)
-        if waiter.closed_gates != closed:
-            yield f"a waiter counts {waiter.closed_gates} closed gates, expected {closed}"
-    for gate in _all_gates(state):
-        if gate.blocked_waiters != sum(is_closed for _, is_closed in gate.waiters.values()):
-            yield f"gate {gate.key} counts {gate.blocked_waiters} blocked waiters, which is wrong"
-        for waiter, (share, is_closed) in gate.waiters.items():
-            if is_closed is gate.admits(share, state.flow.now_ms):
-                yield f"gate {gate.key} has the wrong open/closed state for a waiter"
-            if (gate, share) not in waiter.gates:
-                yield f"gate {gate.key} lists a waiter whose gates do not include it"
+        closed = sum(limiter.waiters[waiter][1] for limiter, _ in waiter.limiters)
+        if waiter.closed_limiters != closed:
+            yield f"a waiter counts {waiter.closed_limiters} closed limiters, expected {closed}"
+    for limiter in _all_limiters(state):
+        if limiter.blocked_waiters != sum(is_closed for _, is_closed in limiter.waiters.values()):
+            yield f"limiter {limiter.key} counts {limiter.blocked_waiters} blocked waiters"
+        for waiter, (share, is_closed) in limiter.waiters.items():
+            if is_closed is limiter.admits(share, state.flow.now_ms):
+                yield f"limiter {limiter.key} has the wrong open/closed state for a waiter"
+            if (limiter, share) not in waiter.limiters:
+                yield f"limiter {limiter.key} lists a waiter whose limiters do not include it"
 
 
-def _all_gates(state: State) -> Iterator[Gate]:
+def _all_limiters(state: State) -> Iterator[Limiter]:
     for limit in state.flow.by_key.values():
-        yield from limit.gates.values()
-    for space in state.spaces.values():
-        for queue in space.queues:
-            if queue.gate is not None:
-                yield queue.gate
-            yield from (queue.tenant_gates or {}).values()
+        yield from limit.limiters.values()
+    for namespace in state.namespaces.values():
+        for queue in namespace.queues:
+            if queue.limiter is not None:
+                yield queue.limiter
+            yield from (queue.tenant_limiters or {}).values()
 
 
 def _all_waiters(state: State) -> Iterator[Waiter]:
     for partition in state.ready.partitions.values():
         yield partition
-        yield from partition.places()
+        yield from partition.task_lists()
         yield from partition.every()
 
 
 def _tenants(state: State) -> Iterator[str]:
     """Each tenant with waiting tasks is in `queue.tenants`, with the correct `heads`."""
-    for namespace, space in state.spaces.items():
-        for queue in space.queues:
-            places: defaultdict[str | None, dict[Waiter, None]] = defaultdict(dict)
+    for namespace, namespace_record in state.namespaces.items():
+        for queue in namespace_record.queues:
+            heads: defaultdict[str | None, dict[Waiter, None]] = defaultdict(dict)
             for partition in state.ready.by_queue.get((namespace, queue.name), ()):
-                for place in partition.places():
-                    places[place.tenant][place] = None
-                    tenant = queue.tenants and queue.tenants.by_name.get(place.tenant)
-                    if place.share is not tenant:
-                        yield f"queue {queue.name}: tenant {place.tenant} is not registered"
+                for head in partition.task_lists():
+                    heads[head.tenant][head] = None
+                    tenant = queue.tenants and queue.tenants.by_name.get(head.tenant)
+                    if head.share is not tenant:
+                        yield f"queue {queue.name}: tenant {head.tenant} is not registered"
             if queue.tenants is None:
-                if any(tenant is not None for tenant in places):
+                if any(tenant is not None for tenant in heads):
                     yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
-            elif {name: each.heads for name, each in queue.tenants.by_name.items()} != places:
+            elif {name: each.heads for name, each in queue.tenants.by_name.items()} != heads:
                 yield f"queue {queue.name}: its tenants do not match the waiting tasks"

@@ -17,9 +17,9 @@ from quorate.cluster.state_machine.parts import (
     Section,
     batches,
 )
-from quorate.cluster.state_machine.records.gates import Gate
-from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit, tenant_gate
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit, tenant_limiter
+from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.records.shares import Tenant, Tenants
 from quorate.cluster.state_machine.state import State
@@ -37,47 +37,47 @@ def _load_limits(loading: Loading, *rows: Row) -> None:
 
 
 def _limit_rates(state: State) -> Iterator[Row]:
-    """The rate limiter state of each limit, which determines when the next task may start."""
+    """The rate state of each limit, which determines when the next task may start."""
     for limit in state.flow.listing:
-        for tenant, free_from in _rates(state, limit.gates):
+        for tenant, free_from in _rates(state, limit.limiters):
             yield *limit.key, tenant, free_from
 
 
 def _load_limit_rates(loading: Loading, *rows: Row) -> None:
     state = loading.state
     for namespace, name, tenant, free_from in rows:
-        gate = state.flow.by_key[namespace, name].gate(tenant)
-        gate.free_from = free_from
-        state.flow.settle(gate)
+        limiter = state.flow.by_key[namespace, name].limiter(tenant)
+        limiter.free_from = free_from
+        state.flow.settle(limiter)
 
 
-def _queues(state: State, space: Space) -> Iterator[Row]:
+def _queues(state: State, namespace: Namespace) -> Iterator[Row]:
     """Each queue's settings and fair scheduling counters, unless it has neither."""
-    clock = space.queues.turns.clock
-    for queue in space.queues:
+    clock = namespace.queues.shares.clock
+    for queue in namespace.queues:
         if clock or queue.settings != NO_SETTINGS:
-            rates = _rates(state, {} if queue.gate is None else {None: queue.gate})
+            rates = _rates(state, {} if queue.limiter is None else {None: queue.limiter})
             free_from = sum(free_from for _, free_from in rates)
             yield queue.name, queue.settings, clock, queue.served, free_from
 
 
 def _load_queues(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    there = loading.space.queues
+    there = loading.namespace_record.queues
     for name, settings, clock, served, free_from in rows:
         queue = there.open(name)
-        there.turns.clock = clock
+        there.shares.clock = clock
         queue.served = served
         there.set_settings(queue, QueueSettings.of_plain(settings))
         limit_queue(state, loading.namespace, queue)
-        if queue.gate is not None:
-            queue.gate.free_from = free_from
-            state.flow.settle(queue.gate)
+        if queue.limiter is not None:
+            queue.limiter.free_from = free_from
+            state.flow.settle(queue.limiter)
 
 
-def _tenants(space: Space) -> Iterator[Row]:
+def _tenants(namespace: Namespace) -> Iterator[Row]:
     """The tenants of each queue, with their fair scheduling counters."""
-    for queue in space.queues:
+    for queue in namespace.queues:
         if queue.tenants is not None:
             clock = queue.tenants.clock, queue.tenants.starts
             for name, tenant in sorted(queue.tenants.by_name.items(), key=_by_tenant):
@@ -87,72 +87,77 @@ def _tenants(space: Space) -> Iterator[Row]:
 def _load_tenants(loading: Loading, *rows: Row) -> None:
     """The tenants' tasks are loaded later."""
     for queue_name, clock, name, *counters in rows:
-        queue = loading.space.queues.open(queue_name)
+        queue = loading.namespace_record.queues.open(queue_name)
         if queue.tenants is None:
             queue.tenants = Tenants(queue.tenant_weights)
             queue.tenants.clock, queue.tenants.starts = clock
         queue.tenants.by_name[name] = Tenant(*counters)
 
 
-def _tenant_rates(state: State, space: Space) -> Iterator[Row]:
-    """The rate limiter state of each tenant, which determines when its next task may start."""
-    for queue in space.queues:
-        for tenant, free_from in _rates(state, queue.tenant_gates or {}):
+def _tenant_rates(state: State, namespace: Namespace) -> Iterator[Row]:
+    """The rate state of each tenant, which determines when its next task may start."""
+    for queue in namespace.queues:
+        for tenant, free_from in _rates(state, queue.tenant_limiters or {}):
             yield queue.name, tenant, free_from
 
 
 def _load_tenant_rates(loading: Loading, *rows: Row) -> None:
     state = loading.state
     for name, tenant, free_from in rows:
-        gate = tenant_gate(loading.namespace, loading.space.queues.open(name), tenant)
-        gate.free_from = free_from
-        state.flow.settle(gate)
+        limiter = tenant_limiter(
+            loading.namespace, loading.namespace_record.queues.open(name), tenant
+        )
+        limiter.free_from = free_from
+        state.flow.settle(limiter)
 
 
-def _last_turns(state: State) -> Iterator[Row]:
-    """For each gate, the sort key of the task that started last."""
-    groups = [limit.gates for limit in state.flow.listing]
-    for space in state.spaces.values():
-        for queue in space.queues:
-            groups += [{} if queue.gate is None else {None: queue.gate}, queue.tenant_gates or {}]
-    for gates in groups:
-        for _, gate in sorted(gates.items(), key=_by_tenant):
-            if gate.last_turn is not None:
-                yield gate.key, gate.last_turn
+def _last_sort_keys(state: State) -> Iterator[Row]:
+    """For each limiter, the sort key of the task that started last."""
+    groups = [limit.limiters for limit in state.flow.listing]
+    for namespace in state.namespaces.values():
+        for queue in namespace.queues:
+            groups += [
+                {} if queue.limiter is None else {None: queue.limiter},
+                queue.tenant_limiters or {},
+            ]
+    for limiters in groups:
+        for _, limiter in sorted(limiters.items(), key=_by_tenant):
+            if limiter.last_sort_key is not None:
+                yield limiter.key, limiter.last_sort_key
 
 
-def _load_last_turns(loading: Loading, *rows: Row) -> None:
-    """Tasks must be loaded first: they keep tenants' gates."""
+def _load_last_sort_keys(loading: Loading, *rows: Row) -> None:
+    """Tasks must be loaded first: they keep tenants' limiters."""
     state = loading.state
-    for (scope, namespace, name, tenant), turn in rows:
+    for (scope, namespace, name, tenant), sort_key in rows:
         if scope == "limit":
-            gate = state.flow.by_key[namespace, name].gate(tenant or None)
+            limiter = state.flow.by_key[namespace, name].limiter(tenant or None)
         else:
-            queue = state.spaces[namespace].queues.by_name[name]
-            shared = queue.gate if scope == "queue" else None
-            gate = shared or tenant_gate(namespace, queue, tenant or None)
-        gate.last_turn = turn
+            queue = state.namespaces[namespace].queues.by_name[name]
+            shared = queue.limiter if scope == "queue" else None
+            limiter = shared or tenant_limiter(namespace, queue, tenant or None)
+        limiter.last_sort_key = sort_key
 
 
-def _rates(state: State, gates: dict[str | None, Gate]) -> Iterator[tuple[str | None, int]]:
-    """Yield `(tenant, free_from)` for each gate whose rate limiter is not idle.
+def _rates(state: State, limiters: dict[str | None, Limiter]) -> Iterator[tuple[str | None, int]]:
+    """Yield `(tenant, free_from)` for each limiter whose rate is not idle.
 
-    A rate limiter is idle when earlier task starts no longer count against it.
+    A rate is idle when earlier task starts no longer count against it.
     """
-    for tenant, gate in sorted(gates.items(), key=_by_tenant):
-        if gate.idle_from_ms() > state.flow.now_ms:
-            yield tenant, gate.free_from
+    for tenant, limiter in sorted(limiters.items(), key=_by_tenant):
+        if limiter.idle_from_ms() > state.flow.now_ms:
+            yield tenant, limiter.free_from
 
 
 def _by_tenant(item: tuple[str | None, object]) -> str:
-    """Sort gates by tenant name, because their insertion order differs between nodes."""
+    """Sort limiters by tenant name, because their insertion order differs between nodes."""
     return item[0] or ""
 
 
 def _free(state: State) -> Iterator[None]:
-    for space in state.spaces.values():
-        for queue in space.queues:
-            queue.tenants = queue.gate = queue.tenant_gates = None
+    for namespace in state.namespaces.values():
+        for queue in namespace.queues:
+            queue.tenants = queue.limiter = queue.tenant_limiters = None
     state.flow = state.ready.flow = FlowControl()
     yield
 
@@ -170,23 +175,27 @@ LIMITS = Part(
             is_before_tasks=True,
         ),
         NamespaceSection(
-            "queues", lambda state, space: batches(_queues(state, space)), _load_queues
+            "queues", lambda state, namespace: batches(_queues(state, namespace)), _load_queues
         ),
         NamespaceSection(
             "tenant_rates",
-            lambda state, space: batches(_tenant_rates(state, space)),
+            lambda state, namespace: batches(_tenant_rates(state, namespace)),
             _load_tenant_rates,
         ),
-        NamespaceSection("tenants", lambda _, space: batches(_tenants(space)), _load_tenants),
+        NamespaceSection(
+            "tenants", lambda _, namespace: batches(_tenants(namespace)), _load_tenants
+        ),
     ),
     free=_free,
     check=check,
     bytes_used=None,
 )
-# What `savings.py` remembers. It is stored in the gates.
+# What `savings.py` remembers. It is stored in the limiters.
 SAVINGS = Part(
     records=None,
-    sections=(Section("last_turns", lambda state: batches(_last_turns(state)), _load_last_turns),),
+    sections=(
+        Section("last_turns", lambda state: batches(_last_sort_keys(state)), _load_last_sort_keys),
+    ),
     free=None,
     check=None,
     bytes_used=None,

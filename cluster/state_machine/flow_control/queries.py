@@ -78,5 +78,5 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
 
 
 def _view(limit: Limit) -> LimitView:
-    in_use = sum([gate.used for gate in limit.gates.values()])
+    in_use = sum([limiter.used for limiter in limit.limiters.values()])
     return LimitView(limit.key[1], limit.settings, in_use)

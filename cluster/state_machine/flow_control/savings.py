@@ -19,8 +19,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.records.gates import Gate
-from quorate.cluster.state_machine.records.limit_registry import Gates
+from quorate.cluster.state_machine.records.limit_registry import Limiters
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
@@ -35,9 +35,9 @@ SAVINGS_FROM: Final = 4  # The first state machine version that saves units.
 
 
 class Saving(NamedTuple):
-    """A gate that is saved, how many of its units the saver needs, and the saver."""
+    """A limiter that is saved, how many of its units the saver needs, and the saver."""
 
-    gate: Gate
+    limiter: Limiter
     units: int
     saver: Task
 
@@ -45,20 +45,20 @@ class Saving(NamedTuple):
 def saving_against(state: State, task: Task, likely: Saving | None = None) -> Saving | None:
     """The saving that keeps *task* from starting; None if it may start.
 
-    *task* must wait in a sub-queue, and all its gates must admit it. *likely* is a saving from the
-    same scheduler pass. It is tried first, because many tasks yield to the same saver.
+    *task* must wait in a sub-queue, and all its limiters must admit it. *likely* is a saving from
+    the same scheduler pass. It is tried first, because many tasks yield to the same saver.
     """
     if state.machine_version < SAVINGS_FROM:
         return None
-    gates = state.flow.gates_of(task.kind)
-    if likely is not None and _applies(state, likely, task, _units_of(gates, likely.gate)):
+    limiters = state.flow.limiters_of(task.kind)
+    if likely is not None and _applies(state, likely, task, _units_of(limiters, likely.limiter)):
         return likely
-    for gate, share in gates:
-        is_scarce = gate.rate is not None or not gate.has_room(share + gate.largest)
-        lines = _first_lines(gate) if is_scarce else []
-        found = [(_saved_by_waiting(state, h, task, gate, share), h) for h in lines]
-        found += [(_saved_by_suspect(state, h, gate, share), h) for h in state.ready.suspects]
-        savings = [Saving(gate, units, _first(head)) for units, head in found if units]
+    for limiter, share in limiters:
+        is_scarce = limiter.rate is not None or not limiter.has_room(share + limiter.largest)
+        lines = _first_lines(limiter) if is_scarce else []
+        found = [(_saved_by_waiting(state, h, task, limiter, share), h) for h in lines]
+        found += [(_saved_by_suspect(state, h, limiter, share), h) for h in state.ready.suspects]
+        savings = [Saving(limiter, units, _first(head)) for units, head in found if units]
         if savings:
             return min(savings, key=_by_saver)  # The order of *found* differs between nodes.
     return None
@@ -69,11 +69,11 @@ def _applies(state: State, saving: Saving, task: Task, share: int) -> bool:
     head = saving.saver.kind.head
     if not share or head is None or head.tasks.first is not saving.saver:
         return False
-    return _saved_by_waiting(state, head, task, saving.gate, share) > 0
+    return _saved_by_waiting(state, head, task, saving.limiter, share) > 0
 
 
 def _by_saver(saving: Saving) -> int:
-    return saving.saver.turn
+    return saving.saver.sort_key
 
 
 def _first(head: Head) -> Task:
@@ -82,18 +82,18 @@ def _first(head: Head) -> Task:
     return task
 
 
-def _first_lines(gate: Gate) -> list[Head]:
-    """The task lists whose first task waits for *gate* and may be a saver."""
+def _first_lines(limiter: Limiter) -> list[Head]:
+    """The task lists whose first task waits for *limiter* and may be a saver."""
     found: list[Head] = []
     limited: list[LimitedSubQueue] = []
-    for waiter in gate.waiters:
+    for waiter in limiter.waiters:
         if isinstance(waiter, LimitedSubQueue):
             limited.append(waiter)
         elif isinstance(waiter, QueuePartition):
             for by_limits in waiter.limited.values():
                 limited.extend(by_limits.values())
         else:
-            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have gates"
+            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
             found.append(waiter)
     for sub_queue in limited:
         lane = sub_queue.heads.first
@@ -102,70 +102,72 @@ def _first_lines(gate: Gate) -> list[Head]:
     return found
 
 
-def _saved_by_waiting(state: State, head: Head, task: Task, gate: Gate, share: int) -> int:
-    """How many units of *gate* the first task of *head* needs; 0 if *task* may pass it."""
+def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, share: int) -> int:
+    """How many units of *limiter* the first task of *head* needs; 0 if *task* may pass it."""
     saver = _first(head)
     # Without a named limit, a task needs nothing that its competitors do not need as well.
     if not saver.kind.limits or not _is_ahead(saver, task):
         return 0
     sub_queue = head.offered_in()
     has_slot = _has_worker(sub_queue, with_slot=True)
-    # These counts are what the scheduler sees. A gate that has room may not be reopened yet.
-    is_blocked = head.closed_gates + sub_queue.closed_gates + sub_queue.partition.closed_gates > 0
+    # These counts are what the scheduler sees. A limiter that has room may not be reopened yet.
+    is_blocked = (
+        head.closed_limiters + sub_queue.closed_limiters + sub_queue.partition.closed_limiters > 0
+    )
     # If both can start, the scheduler's choice stands unless the saver needs more. This keeps the
     # saving from being lost when the two have different workers, and cannot form a cycle.
     if has_slot and not is_blocked and _demand(saver) <= _demand(task):
         return 0
-    gates = state.flow.gates_of(saver.kind)
-    units = _units_of(gates, gate)
-    if not _may_save(state, saver, sub_queue, gate):
+    limiters = state.flow.limiters_of(saver.kind)
+    units = _units_of(limiters, limiter)
+    if not _may_save(state, saver, sub_queue, limiter):
         return 0
-    if not gate.has_room(share + units):
+    if not limiter.has_room(share + units):
         return units if has_slot or units > 1 else 0
-    return units if has_slot and _is_rate_needed(state, gates, gate, share) else 0
+    return units if has_slot and _is_rate_needed(state, limiters, limiter, share) else 0
 
 
-def _saved_by_suspect(state: State, suspects: SubQueue, gate: Gate, share: int) -> int:
+def _saved_by_suspect(state: State, suspects: SubQueue, limiter: Limiter, share: int) -> int:
     """Like `_saved_by_waiting`, for a task whose worker was lost. It is ahead of all others."""
     saver = _first(suspects)
-    units = _units_of(state.flow.gates_of(saver.kind), gate)
-    is_delayed = units > 1 and not gate.has_room(share + units)
-    return units if is_delayed and _may_save(state, saver, suspects, gate) else 0
+    units = _units_of(state.flow.limiters_of(saver.kind), limiter)
+    is_delayed = units > 1 and not limiter.has_room(share + units)
+    return units if is_delayed and _may_save(state, saver, suspects, limiter) else 0
 
 
 def _is_ahead(one: Task, other: Task) -> bool:
     """Whether the scheduler would lease *one* before *other* if both could start."""
-    if one.kind.home is other.kind.home:
+    if one.kind.queue_record is other.kind.queue_record:
         return _order(one) < _order(other)
-    if one.kind.home.turns.weighted:
+    if one.kind.queue_record.shares.weighted:
         return weighted_order(one) < weighted_order(other)
-    return one.turn < other.turn
+    return one.sort_key < other.sort_key
 
 
 def _order(task: Task) -> int:
     head = task.kind.head
     assert head is not None, "a pending task must have a sub-queue or lane"
-    return head.order_of(task.turn)
+    return head.order_of(task.sort_key)
 
 
-def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Gate) -> bool:
-    """Whether *saver* can run, and only tasks behind it keep it from gates other than *saved*."""
-    for gate, units in state.flow.gates_of(saver.kind):
-        if gate.concurrency is not None and units > gate.concurrency:
+def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) -> bool:
+    """Whether *saver* can run, and only tasks behind it keep it from other limiters."""
+    for limiter, units in state.flow.limiters_of(saver.kind):
+        if limiter.concurrency is not None and units > limiter.concurrency:
             return False
-        is_overtaken = gate.last_turn is not None and gate.last_turn > saver.turn
-        if not (gate is saved or is_overtaken or gate.admits(units, state.flow.now_ms)):
+        is_overtaken = limiter.last_sort_key is not None and limiter.last_sort_key > saver.sort_key
+        if not (limiter is saved or is_overtaken or limiter.admits(units, state.flow.now_ms)):
             return False
     return not sub_queue.partition.is_paused and _has_worker(sub_queue, with_slot=False)
 
 
-def _is_rate_needed(state: State, gates: Gates, taken: Gate, share: int) -> bool:
-    """Whether a task with these *gates* would start later if another took *share* of *taken*."""
+def _is_rate_needed(state: State, limiters: Limiters, taken: Limiter, share: int) -> bool:
+    """Whether a task with these *limiters* would start later if another took *share* of *taken*."""
     now_ms = starts_ms = state.flow.now_ms
-    for gate, units in gates:
-        if not gate.has_room(units):
+    for limiter, units in limiters:
+        if not limiter.has_room(units):
             return False
-        starts_ms = max(starts_ms, gate.opens_ms())
+        starts_ms = max(starts_ms, limiter.opens_ms())
     return taken.reopens_ms(share, now_ms) > starts_ms
 
 
@@ -181,8 +183,8 @@ def _demand(task: Task) -> int:
     return sum([units for _, units in task.kind.limits])
 
 
-def _units_of(gates: Gates, wanted: Gate) -> int:
-    for gate, units in gates:
-        if gate is wanted:
+def _units_of(limiters: Limiters, wanted: Limiter) -> int:
+    for limiter, units in limiters:
+        if limiter is wanted:
             return units
     return 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
-from quorate.cluster.state_machine.records.gates import Gate, Waiter
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
 from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 from quorate.cluster.state_machine.state import State
@@ -15,63 +15,65 @@ def take(state: State, task: Task) -> None:
     Call this before the task is removed from its sub-queue.
     """
     kind = task.kind
-    home = kind.home
-    if home.tenants is not None:
+    queue = kind.queue_record
+    if queue.tenants is not None:
         is_suspect = task.run is not None and task.run.is_suspect
-        home.tenants.serve(kind.tenant, is_suspect=is_suspect)
-    if home.turns.weighted:
-        home.served = home.turns.serve(home.served, home.settings.weight)
-    if not kind.has_gates:
+        queue.tenants.serve(kind.tenant, is_suspect=is_suspect)
+    if queue.shares.weighted:
+        queue.served = queue.shares.serve(queue.served, queue.settings.weight)
+    if not kind.has_limiters:
         return
     flow = state.flow
-    for gate, share in flow.gates_of(kind):
+    for limiter, share in flow.limiters_of(kind):
         if state.machine_version >= SAVINGS_FROM:
-            gate.last_turn = task.turn
-        if gate.take(share, flow.now_ms):
-            reopen(state, gate)
+            limiter.last_sort_key = task.sort_key
+        if limiter.take(share, flow.now_ms):
+            reopen(state, limiter)
 
 
 def give(state: State, kind: SharedKind) -> None:
     """Free the units that a task used, because its lease has ended."""
-    for gate, share in state.flow.gates_of(kind):
-        if not gate.give(share):
+    for limiter, share in state.flow.limiters_of(kind):
+        if not limiter.give(share):
             continue
         if state.ready.suspects:
             # Suspects (tasks whose worker was lost) get the freed units first. Otherwise ordinary
             # tasks would starve them.
-            state.flow.postponed[gate] = None
+            state.flow.postponed[limiter] = None
         else:
-            reopen(state, gate)
+            reopen(state, limiter)
 
 
 def count(state: State, kind: SharedKind) -> None:
     """Count a run against its concurrency limits without starting it, such as in a snapshot."""
-    for gate, share in state.flow.gates_of(kind):
-        gate.used += share
-        reopen(state, gate)
+    for limiter, share in state.flow.limiters_of(kind):
+        limiter.used += share
+        reopen(state, limiter)
 
 
 def is_free(state: State, kind: SharedKind) -> bool:
     """Whether all concurrency and rate limits allow a task of this *kind* to start now."""
-    return all(gate.admits(share, state.flow.now_ms) for gate, share in state.flow.gates_of(kind))
+    return all(
+        limiter.admits(share, state.flow.now_ms) for limiter, share in state.flow.limiters_of(kind)
+    )
 
 
-def reopen(state: State, gate: Gate) -> None:
-    """Open or close a gate after a change. If it opens, the tasks that waited for it can start."""
-    for waiter in gate.update(state.flow.now_ms):
+def reopen(state: State, limiter: Limiter) -> None:
+    """Open or close a limiter after a change. If it opens, its waiting tasks can start."""
+    for waiter in limiter.update(state.flow.now_ms):
         _show(state, waiter)
-    state.flow.settle(gate)
+    state.flow.settle(limiter)
 
 
 def reopen_postponed(state: State) -> None:
-    """Reopen the gates in `FlowControl.postponed`.
+    """Reopen the limiters in `FlowControl.postponed`.
 
     Suspects (tasks whose worker was lost) have had the first chance to take the freed units.
     Ordinary tasks may now take the rest.
     """
     while state.flow.postponed:
-        gate, _ = state.flow.postponed.popitem()
-        reopen(state, gate)
+        limiter, _ = state.flow.postponed.popitem()
+        reopen(state, limiter)
 
 
 def _show(state: State, waiter: Waiter) -> None:
@@ -83,5 +85,5 @@ def _show(state: State, waiter: Waiter) -> None:
         if waiter.count:
             groups.look_again(each for each in waiter.groups if each.available.first is not None)
         return
-    assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have gates"
+    assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
     groups.look_at(waiter.offered_in())

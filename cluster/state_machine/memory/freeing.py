@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from quorate.cluster.state_machine.state import State
 
 
-def let_go(state: State) -> Iterator[None]:
+def free_gradually(state: State) -> Iterator[None]:
     """Free *state*, which must not be in use any more. Each step takes a few milliseconds."""
     # The last part comes first, because parts refer to the records of those before them.
     for part in reversed(list(state.parts)):

@@ -12,11 +12,11 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
-from quorate.cluster.state_machine.model import by_turn
+from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import Kind, NewTask
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedKind, Task
 from quorate.cluster.state_machine.state import State
 
@@ -33,7 +33,7 @@ _NAMED_PARTS: Final = 4
 def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
-    *keys* is the number of new keys. The records that tasks share (`Kind` and `Moment`) are not
+    *keys* is the number of new keys. The records that tasks share (`Kind` and `EntryStamp`) are not
     included. The function `share` accounts for them later.
     """
     need = sizes.KEY_BYTES * keys
@@ -110,26 +110,26 @@ def next_evicted(state: State) -> Task | None:
     """
     if state.bytes_used <= state.memory_bytes_max // _PARTS * _PARTS_KEPT:
         return None
-    for first in (_first_rested, _first_dead):
-        tasks = [task for task in map(first, state.spaces.values()) if task is not None]
+    for first in (_first_ended, _first_dead):
+        tasks = [task for task in map(first, state.namespaces.values()) if task is not None]
         if tasks:
-            return min(tasks, key=by_turn)
+            return min(tasks, key=by_sort_key)
     return None
 
 
-def _first_rested(space: Space) -> Task | None:
-    return space.rested.first
+def _first_ended(namespace: Namespace) -> Task | None:
+    return namespace.ended.first
 
 
-def _first_dead(space: Space) -> Task | None:
-    return space.dead.first()
+def _first_dead(namespace: Namespace) -> Task | None:
+    return namespace.dead.first()
 
 
 def share(state: State, plain: Kind, count: int) -> SharedKind:
     """Return the `SharedKind` for *count* new tasks.
 
-    If these are the first tasks to use this record or the current `Moment`, add the size of that
-    record to `bytes_used`.
+    If these are the first tasks to use this record or the current `EntryStamp`, add the size of
+    that record to `bytes_used`.
     """
     kind = state.kinds.find(plain) or state.open_kind(plain)
     if not kind.tasks:
@@ -137,7 +137,7 @@ def share(state: State, plain: Kind, count: int) -> SharedKind:
     kind.tasks += count
     now = state.now
     if not now.tasks:
-        state.bytes_used += sizes.MOMENT_BYTES
+        state.bytes_used += sizes.STAMP_BYTES
     now.tasks += count
     return kind
 
@@ -154,7 +154,7 @@ def count_out(state: State, task: Task) -> None:
         size += sizes.kind_bytes(kind.plain)
     task.created.tasks -= 1
     if not task.created.tasks:
-        size += sizes.MOMENT_BYTES
+        size += sizes.STAMP_BYTES
     state.bytes_used -= size
 
 

@@ -51,7 +51,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     The purge starts with the newest tasks, because workers keep taking the oldest ones while it
     runs.
     """
-    queue = state.space(command.namespace).queues.by_name.get(command.queue)
+    queue = state.namespace(command.namespace).queues.by_name.get(command.queue)
     total = 0 if queue is None else sum(queue.by_status[status] for status in WAITING)
     return _start(
         state,
@@ -71,7 +71,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
 @handles(RetryDead, code=18, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def retry_dead(state: State, command: RetryDead) -> Started | Refused:
     """Start retrying dead letters, in the order in which they failed."""
-    dead = state.space(command.namespace).dead
+    dead = state.namespace(command.namespace).dead
     return _start(
         state,
         Operation(
@@ -81,7 +81,7 @@ def retry_dead(state: State, command: RetryDead) -> Started | Refused:
             queue=command.queue,
             type=command.type,
             cursor=0,
-            end=state.newest_place,
+            end=state.newest_arrival,
             total=dead.count(queue=command.queue, type_=command.type),
         ),
     )
@@ -121,7 +121,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             queue=wanted.queue,
             type=wanted.type,
             cursor=0 if action.is_oldest_first else state.newest_number + 1,
-            end=state.newest_place,
+            end=state.newest_arrival,
             # The tasks are not counted in advance, because that would take as long as the action.
             total=0,
             filter=wanted,
@@ -219,7 +219,7 @@ class _Scan(NamedTuple):
 
 
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
-    listing = state.space(operation.namespace).listing
+    listing = state.namespace(operation.namespace).listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
         is_meant = task is not None and task.status in WAITING
         yield number, task if is_meant else None
@@ -227,10 +227,10 @@ def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | N
 
 def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     wanted = TaskFilter(queue=operation.queue, type=operation.type)
-    for task in state.space(operation.namespace).dead.after(operation.cursor):
-        if task.turn > operation.end:
+    for task in state.namespace(operation.namespace).dead.after(operation.cursor):
+        if task.sort_key > operation.end:
             return
-        yield task.turn, task if wanted.select((task,)) else None
+        yield task.sort_key, task if wanted.select((task,)) else None
 
 
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(

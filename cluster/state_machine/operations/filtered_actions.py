@@ -52,7 +52,7 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
         wanted.text is not None or wanted.error is not None or bool(wanted.meta)
     )
-    listing = state.space(operation.namespace).listing
+    listing = state.namespace(operation.namespace).listing
     search = listing.search_oldest_first if action.is_oldest_first else listing.search
     for look in search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms)):
         operation.cursor = look.cursor
@@ -73,7 +73,7 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
 
 def is_meant(action: Action, task: Task, end: int) -> bool:
     """Whether the action changes *task*, which matches the filter. *end* is `Operation.end`."""
-    return action.applies(task) and not (task.status.is_final and task.turn > end)
+    return action.applies(task) and not (task.status.is_final and task.sort_key > end)
 
 
 def _is_cancellable(task: Task) -> bool:

@@ -40,10 +40,11 @@ class Operation:
     kind: OperationKind
     queue: str | None  # Only tasks of this queue; None means all queues.
     type: str | None  # Only tasks of this type; None means all types.
-    # The position of the last examined task: its `turn` for `retry_dead`, otherwise its `number`.
+    # The position of the last examined task: its `sort_key` for `retry_dead`, otherwise its
+    # `number`.
     cursor: int
-    # The value of `State.newest_place` when the operation started. A task that ends later gets a
-    # higher `Task.turn`, and the operation skips it. A purge does not use this field.
+    # The value of `State.newest_arrival` when the operation started. A task that ends later gets a
+    # higher `Task.sort_key`, and the operation skips it. A purge does not use this field.
     end: int
     # How many tasks matched at the start. It is raised to `done` whenever `done` exceeds it. An
     # operation with a filter does not count its tasks in advance and starts at 0.

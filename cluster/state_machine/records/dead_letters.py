@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import by_turn
+from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -16,25 +16,25 @@ _Key = tuple[str | None, str | None]  # Queue and type; None means all.
 
 
 class DeadLetters:
-    """All failed tasks, in the order in which they failed. The sort key is `Task.turn`."""
+    """All failed tasks, in the order in which they failed."""
 
     __slots__ = ("_counts", "_tasks")
 
     def __init__(self) -> None:
-        self._tasks: Ordered[Task] = Ordered(by_turn)
+        self._tasks: Ordered[Task] = Ordered(by_sort_key)
         self._counts: dict[_Key, int] = {}  # Contains no zeros.
 
     def __iter__(self) -> Iterator[Task]:
         return iter(self._tasks)
 
     def add(self, task: Task) -> None:
-        """Add a failed task, whose sort key (`turn`) must already be set."""
+        """Add a failed task, whose sort key must already be set."""
         self._tasks.add(task)
         for key in _keys(task):
             self._counts[key] = self._counts.get(key, 0) + 1
 
     def remove(self, task: Task) -> None:
-        """Remove a task. Call this before you change its sort key (`turn`)."""
+        """Remove a task. Call this before you change its sort key."""
         self._tasks.remove(task)
         for key in _keys(task):
             left = self._counts.pop(key) - 1
@@ -53,19 +53,19 @@ class DeadLetters:
         """The task that failed first."""
         return self._tasks.first
 
-    def after(self, turn: int) -> Iterator[Task]:
-        """The tasks whose sort key is greater than *turn*, oldest first.
+    def after(self, sort_key: int) -> Iterator[Task]:
+        """The tasks whose sort key is greater than *sort_key*, oldest first.
 
         Do not add or remove tasks during the iteration.
         """
-        return self._tasks.after(turn)
+        return self._tasks.after(sort_key)
 
-    def before(self, turn: int) -> Iterator[Task]:
-        """The tasks whose sort key is less than *turn*, newest first.
+    def before(self, sort_key: int) -> Iterator[Task]:
+        """The tasks whose sort key is less than *sort_key*, newest first.
 
         Do not add or remove tasks during the iteration.
         """
-        return self._tasks.before(turn)
+        return self._tasks.before(sort_key)
 
 
 def _keys(task: Task) -> tuple[_Key, ...]:

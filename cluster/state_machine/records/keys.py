@@ -10,14 +10,14 @@ but the scheduler does not see its holder.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.model import place_of
+from quorate.cluster.state_machine.model import arrival_of
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 
-def _place(task: Task) -> int:
-    return place_of(task.turn, task.kind.priority)
+def _arrival(task: Task) -> int:
+    return arrival_of(task.sort_key, task.kind.priority)
 
 
 class KeyLine:
@@ -37,50 +37,50 @@ class KeyLine:
             self.waiting = None
 
 
-def claim(home: Queue, task: Task, key: str) -> bool:
+def claim(queue: Queue, task: Task, key: str) -> bool:
     """Try to lock *key* for a due task.
 
     If another task holds the lock, add *task* to the key's waiting list and return False.
     """
-    line = home.keys.get(key)
+    line = queue.keys.get(key)
     if line is None:
-        home.keys[key] = KeyLine(task)
+        queue.keys[key] = KeyLine(task)
         task.has_key = True
     elif line.owner is not task:
         if line.waiting is None:
-            line.waiting = Ordered(_place)
+            line.waiting = Ordered(_arrival)
         line.waiting.add(task)
     return task.has_key
 
 
 def is_held_back(task: Task) -> bool:
     """Whether a due task must wait for a run that has timed out but goes on."""
-    home = task.kind.home
-    return home.overruns > 0 and (
-        key_of(task) in home.overrun_keys or task.id in home.overrun_tasks
+    queue = task.kind.queue_record
+    return queue.overruns > 0 and (
+        key_of(task) in queue.overrun_keys or task.id in queue.overrun_tasks
     )
 
 
-def load(home: Queue, task: Task, key: str) -> None:
+def load(queue: Queue, task: Task, key: str) -> None:
     """Restore the key of an unfinished task from a snapshot, before the task enters its queue."""
-    line = home.keys.get(key)
+    line = queue.keys.get(key)
     if line is None:
-        line = home.keys[key] = KeyLine(None)  # The key's owner may be loaded later.
+        line = queue.keys[key] = KeyLine(None)  # The key's owner may be loaded later.
     if task.has_key:
         line.owner = task
 
 
-def withdraw(home: Queue, task: Task, key: str) -> None:
+def withdraw(queue: Queue, task: Task, key: str) -> None:
     """Remove *task* from the waiting list of *key*."""
-    home.keys[key].remove(task)
+    queue.keys[key].remove(task)
 
 
-def release(home: Queue, task: Task, key: str) -> Task | None:
+def release(queue: Queue, task: Task, key: str) -> Task | None:
     """Unlock the key of an ended task. Return the next task that gets the lock, if any."""
     task.has_key = False
-    line = home.keys[key]
+    line = queue.keys[key]
     if line.waiting is None:
-        del home.keys[key]
+        del queue.keys[key]
         return None
     following = line.waiting.first
     assert following is not None, "line.waiting must be None rather than empty"

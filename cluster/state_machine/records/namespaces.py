@@ -5,7 +5,7 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import TaskStatus, by_turn
+from quorate.cluster.state_machine.model import TaskStatus, by_sort_key
 from quorate.cluster.state_machine.records.dead_letters import DeadLetters
 from quorate.cluster.state_machine.records.durations import DurationsByType
 from quorate.cluster.state_machine.records.queues import Queues
@@ -18,15 +18,15 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 by_number: Final = attrgetter("number")
 
 
-class Space:
+class Namespace:
     """The data of one namespace."""
 
     __slots__ = (
         "dead",
         "durations",
+        "ended",
         "listing",
         "queues",
-        "rested",
         "roster",
         "tally",
         "tasks",
@@ -41,7 +41,7 @@ class Space:
         self.queues = Queues()
         self.dead = DeadLetters()
         # Ended tasks except dead letters, in the order in which they ended.
-        self.rested: Ordered[Task] = Ordered(by_turn)
+        self.ended: Ordered[Task] = Ordered(by_sort_key)
         self.tally = Tally()
         self.durations = DurationsByType()
 

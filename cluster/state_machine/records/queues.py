@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.model import WAITING, TaskStatus, by_turn, place_of
-from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.model import WAITING, TaskStatus, arrival_of, by_sort_key
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
-from quorate.cluster.state_machine.records.shares import QueueTurns, Tenants
+from quorate.cluster.state_machine.records.shares import QueueShares, Tenants
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -29,9 +29,9 @@ class Queue:
 
     __slots__ = (
         "by_status",
-        "gate",
         "is_paused",
         "keys",
+        "limiter",
         "name",
         "overrun_keys",
         "overrun_tasks",
@@ -39,20 +39,20 @@ class Queue:
         "pending",
         "served",
         "settings",
+        "shares",
         "size",
-        "tenant_gates",
+        "tenant_limiters",
         "tenant_weights",
         "tenants",
-        "turns",
     )
 
-    def __init__(self, name: str, turns: QueueTurns) -> None:
+    def __init__(self, name: str, shares: QueueShares) -> None:
         self.name = name
         self.settings = NO_SETTINGS
         # Enforces the queue's concurrency and rate limits. None if the queue has neither.
-        self.gate: Gate | None = None
-        # The gates that enforce the queue's per-tenant limits, by tenant.
-        self.tenant_gates: dict[str | None, Gate] | None = None
+        self.limiter: Limiter | None = None
+        # The limiters that enforce the queue's per-tenant limits, by tenant.
+        self.tenant_limiters: dict[str | None, Limiter] | None = None
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
@@ -63,8 +63,8 @@ class Queue:
         ] = {}  # The keys that these runs keep, with their task ids.
         self.overrun_tasks: dict[str, None] = {}  # The tasks that wait for their own earlier run.
         # The state of fair scheduling between queues. All queues of a namespace share it.
-        self.turns = turns
-        self.served = turns.first()  # This queue's counter for fair scheduling between queues.
+        self.shares = shares
+        self.served = shares.first()  # This queue's counter for fair scheduling between queues.
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = _NO_TASKS.copy()
         self.size = 0  # Number of tasks.
@@ -73,9 +73,9 @@ class Queue:
         self.pending: dict[int, Ordered[Task]] = {}
 
     @property
-    def has_turns(self) -> bool:
+    def is_shared_fairly(self) -> bool:
         """Whether fair scheduling applies, either between this queue's tenants or among queues."""
-        return self.tenants is not None or self.turns.weighted > 0
+        return self.tenants is not None or self.shares.weighted > 0
 
     @property
     def waiting(self) -> int:
@@ -90,32 +90,32 @@ class Queue:
     def level(self, priority: int) -> Ordered[Task]:
         """The pending tasks that have this priority.
 
-        They are sorted by `Task.turn`, so that field must not change while a task is pending.
+        They are sorted by `Task.sort_key`, so that field must not change while a task is pending.
         """
         level = self.pending.get(priority)
         if level is None:
-            level = self.pending[priority] = Ordered(by_turn)
+            level = self.pending[priority] = Ordered(by_sort_key)
         return level
 
-    def oldest_place(self) -> int | None:
-        """The arrival number (see `place_of`) of the task that has been pending the longest."""
+    def oldest_arrival(self) -> int | None:
+        """The arrival number of the task that has been pending the longest."""
         oldest = None
         for priority, level in self.pending.items():
             task = level.first
             if task is not None:
-                place = place_of(task.turn, priority)
-                oldest = place if oldest is None else min(oldest, place)
+                arrival = arrival_of(task.sort_key, priority)
+                oldest = arrival if oldest is None else min(oldest, arrival)
         return oldest
 
 
 class Queues:
     """All queues, found by name and listed in the order of their names."""
 
-    __slots__ = ("_listing", "by_name", "paused", "turns", "with_settings")
+    __slots__ = ("_listing", "by_name", "paused", "shares", "with_settings")
 
     def __init__(self) -> None:
         self.by_name: dict[str, Queue] = {}
-        self.turns = QueueTurns()
+        self.shares = QueueShares()
         self.paused = 0  # Number of paused queues.
         self.with_settings = 0  # Number of queues with settings.
         self._listing: Ordered[Queue] = Ordered(_by_name)
@@ -127,7 +127,7 @@ class Queues:
         """Return the queue with this name; if there is none, create it."""
         queue = self.by_name.get(name)
         if queue is None:
-            queue = self.by_name[name] = Queue(name, self.turns)
+            queue = self.by_name[name] = Queue(name, self.shares)
             self._listing.add(queue)
         return queue
 
@@ -142,7 +142,7 @@ class Queues:
         This does not apply new concurrency or rate limits. `limit_queue` does that.
         """
         self.with_settings += (settings != NO_SETTINGS) - (queue.settings != NO_SETTINGS)
-        self.turns.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
+        self.shares.weighted += (settings.weight != 1) - (queue.settings.weight != 1)
         queue.settings = NO_SETTINGS if settings == NO_SETTINGS else settings
         queue.tenant_weights = dict(settings.tenant_weights)
         if queue.tenants is not None:

@@ -50,11 +50,11 @@ class Ready:
         """The queue partition for *task*, if it exists."""
         return self.partitions.get(partition_key(task))
 
-    def open(self, key: PartitionKey, home: Queue) -> QueuePartition:
+    def open(self, key: PartitionKey, queue: Queue) -> QueuePartition:
         """Create a queue partition. The caller must add the worker groups that serve it."""
-        partition = self.partitions[key] = QueuePartition(key, is_paused=home.is_paused)
-        if home.gate is not None:
-            self.flow.attach(partition, ((home.gate, 1),))
+        partition = self.partitions[key] = QueuePartition(key, is_paused=queue.is_paused)
+        if queue.limiter is not None:
+            self.flow.attach(partition, ((queue.limiter, 1),))
         self.by_queue.setdefault(key[:2], []).append(partition)
         return partition
 
@@ -77,7 +77,7 @@ class Ready:
         if not neighbours:
             del self.by_queue[partition.key[:2]]
 
-    def place_for(self, kind: SharedKind, partition: QueuePartition) -> Head:
+    def head_for(self, kind: SharedKind, partition: QueuePartition) -> Head:
         """Return the `SubQueue` or `Lane` for tasks of *kind*, creating it if necessary.
 
         These lists must never stay empty, so the caller must add a task to a new one.
@@ -95,50 +95,54 @@ class Ready:
         head = task.kind.head
         assert head is not None, "a pending task must have a sub-queue or lane"
         head.tasks.remove(task)
-        if task.turn == head.turn:
+        if task.sort_key == head.sort_key:
             head.refresh()
         if head.tasks.first is None:
             self._close(task.kind, head)
 
     def _sub_queue(self, partition: QueuePartition, kind: SharedKind) -> SubQueue:
-        sub_queue = partition.sub_queues[kind.type] = SubQueue(partition, kind.type, kind.home)
+        sub_queue = partition.sub_queues[kind.type] = SubQueue(
+            partition, kind.type, kind.queue_record
+        )
         partition.count += 1
         self._join(sub_queue, kind)
         return sub_queue
 
     def _lane(self, partition: QueuePartition, kind: SharedKind) -> Lane:
         """Return the `Lane` for tasks that have limits or a tenant, creating it if necessary."""
-        home = kind.home
+        queue = kind.queue_record
         by_limits = partition.limited.get(kind.type)
         if by_limits is None:
             by_limits = partition.limited[kind.type] = {}
         sub_queue = by_limits.get(kind.limits)
         if sub_queue is None:
-            sub_queue = LimitedSubQueue(partition, kind.type, home, kind.limits)
+            sub_queue = LimitedSubQueue(partition, kind.type, queue, kind.limits)
             by_limits[kind.limits] = sub_queue
             partition.count += 1
             self.flow.enlist(kind.namespace, sub_queue)
         lane = sub_queue.lanes.get(kind.tenant)
         if lane is None:
-            if kind.tenant is not None and home.tenants is None:
-                self._begin_turns(home, (kind.namespace, kind.queue))
+            if kind.tenant is not None and queue.tenants is None:
+                self._begin_sharing(queue, (kind.namespace, kind.queue))
             lane = sub_queue.lanes[kind.tenant] = Lane(sub_queue, kind.tenant)
             self._join(lane, kind)
         return lane
 
     def _join(self, head: Head, kind: SharedKind) -> None:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
-        if head.home.tenants is not None:
-            head.share = head.home.tenants.join(head.tenant, head)
-        if kind.has_gates:
-            gates = self.flow.tenant_gates(kind.namespace, head.home, head.tenant, kind.limits)
-            self.flow.attach(head, gates)
+        if head.queue.tenants is not None:
+            head.share = head.queue.tenants.join(head.tenant, head)
+        if kind.has_limiters:
+            limiters = self.flow.tenant_limiters(
+                kind.namespace, head.queue, head.tenant, kind.limits
+            )
+            self.flow.attach(head, limiters)
 
-    def _begin_turns(self, home: Queue, key: QueueKey) -> None:
+    def _begin_sharing(self, queue: Queue, key: QueueKey) -> None:
         """Start fair scheduling in a queue that has just received its first task with a tenant."""
-        tenants = home.tenants = Tenants(home.tenant_weights)
+        tenants = queue.tenants = Tenants(queue.tenant_weights)
         for partition in self.by_queue[key]:
-            for head in partition.places():
+            for head in partition.task_lists():
                 head.share = tenants.join(head.tenant, head)
                 head.refresh()
 
@@ -146,12 +150,12 @@ class Ready:
         """Remove a `SubQueue` or `Lane` that has become empty."""
         kind.head = None
         partition = self.partitions[kind.partition_key]
-        home = kind.home
-        if home.tenants is not None:
-            home.tenants.leave(head.tenant, head)
-            if not home.tenants.by_name:
-                home.tenants = None
-        if head.gates:
+        queue = kind.queue_record
+        if queue.tenants is not None:
+            queue.tenants.leave(head.tenant, head)
+            if not queue.tenants.by_name:
+                queue.tenants = None
+        if head.limiters:
             self.flow.attach(head, ())
         if kind.is_limited:
             sub_queue = partition.limited[kind.type][kind.limits]
@@ -176,7 +180,7 @@ class Ready:
         key = _suspects_key(task)
         sub_queue = partition.suspects.get(key)
         if sub_queue is None:
-            sub_queue = partition.suspects[key] = SubQueue(partition, kind.type, kind.home)
+            sub_queue = partition.suspects[key] = SubQueue(partition, kind.type, kind.queue_record)
             self.suspects[sub_queue] = None
         sub_queue.tasks.add(task)
 

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.records.limiters import Waiter
 
 _STRIDE = 1 << 20  # How much the counter of a tenant with weight 1 grows for each task.
 # A multiplier for packing several numbers into `Tenant.rank`. It is larger than any counter, and
-# than any difference between two `Task.turn` values.
+# than any difference between two `Task.sort_key` values.
 _ROUND = 1 << 64
 
 
@@ -42,7 +42,7 @@ class Tenant:
         """
         self.served = served
         self.since = since
-        # Tasks are sorted by `rank + task.turn`. This orders them by tenant first, and then by
+        # Tasks are sorted by `rank + task.sort_key`. This orders them by tenant first, and then by
         # their position in the queue.
         self.rank = (served * _ROUND + since) * _ROUND
 
@@ -101,7 +101,7 @@ class Tenants:
         return _STRIDE // (self.weights.get(name, 1) if name is not None else 1)
 
 
-class QueueTurns:
+class QueueShares:
     """The fair scheduling state of a namespace's queues.
 
     It is used only if at least one queue has a weight other than 1.

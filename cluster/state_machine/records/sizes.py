@@ -39,9 +39,9 @@ UNSTARTED_BYTES: Final = 40  # Additional size of a task for each worker that co
 EXCEPTION_BYTES: Final = 180
 TYPE_OPTIONS_BYTES: Final = 700
 SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submitted.
-# Size of a `Moment` (the index and timestamps of a log entry). It is stored as long as any task
+# Size of an `EntryStamp`. It is stored as long as any task
 # that the entry submitted.
-MOMENT_BYTES: Final = 187
+STAMP_BYTES: Final = 187
 # Size of a `Kind` record with its sub-queue, queue partition and counters.
 KIND_BYTES: Final = 1_500
 WORKER_BYTES: Final = 1_000
@@ -76,7 +76,7 @@ def text_bytes(text: str | None) -> int:
 
 
 def task_bytes(task: Task) -> int:
-    """Size of a task, excluding the `Kind` and `Moment` records that it shares with other tasks."""
+    """Size of a task, excluding the records that it shares with other tasks."""
     size = _PLAIN_BYTES + payloads.size_of(task.payload)
     if task.run_at_ms is not None or task.expires_at_ms is not None:
         size += TIMER_BYTES

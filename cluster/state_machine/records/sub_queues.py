@@ -16,9 +16,9 @@ from abc import abstractmethod
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from quorate.cluster.state_machine.model import by_turn
-from quorate.cluster.state_machine.records.gates import Waiter
+from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.limit_registry import Limits
+from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.shares import Tenant
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -36,36 +36,36 @@ by_order = attrgetter("order")
 class Head(Waiter):
     """The base class of sub-queues and lanes: a sorted list of one tenant's pending tasks."""
 
-    __slots__ = ("home", "is_yielding", "order", "share", "tasks", "tenant", "turn")
+    __slots__ = ("is_yielding", "order", "queue", "share", "sort_key", "tasks", "tenant")
 
-    def __init__(self, home: Queue, tenant: str | None) -> None:
+    def __init__(self, queue: Queue, tenant: str | None) -> None:
         super().__init__()
-        self.home = home
+        self.queue = queue
         self.tenant = tenant
         # The tenant's fair scheduling state; None if the queue has no tenants.
         self.share: Tenant | None = None
-        self.tasks: Ordered[Task] = Ordered(by_turn)
-        # The sort key (`Task.turn`) of the next task; None if no task may be leased.
-        self.turn: int | None = None
-        # The key by which this list is sorted among the other lists. It equals `turn`, plus the
+        self.tasks: Ordered[Task] = Ordered(by_sort_key)
+        # The sort key of the next task; None if no task may be leased.
+        self.sort_key: int | None = None
+        # The key by which this list is sorted among the other lists. It equals `sort_key`, plus the
         # tenant's rank if the queue is shared fairly between tenants.
         self.order = 0
         # Whether the tasks are hidden for the current scheduler pass, because the units that they
         # need are saved for another task (`flow_control/savings.py`).
         self.is_yielding = False
 
-    def next_turn(self) -> int | None:
-        """The sort key (`turn`) of the first task, or None if no task may be leased."""
+    def next_sort_key(self) -> int | None:
+        """The sort key of the first task, or None if no task may be leased."""
         first = self.tasks.first
-        return None if first is None or self.closed_gates or self.is_yielding else first.turn
+        return None if first is None or self.closed_limiters or self.is_yielding else first.sort_key
 
     @abstractmethod
     def offered_in(self) -> SubQueue:
         """The sub-queue in which the scheduler finds these tasks."""
 
-    def order_of(self, turn: int) -> int:
-        """Combine the next task's sort key, *turn*, with the tenant's rank, if there is one."""
-        return turn if self.share is None else self.share.rank + turn
+    def order_of(self, sort_key: int) -> int:
+        """Combine the next task's *sort_key* with the tenant's rank, if there is one."""
+        return sort_key if self.share is None else self.share.rank + sort_key
 
 
 class SubQueue(Head):
@@ -73,8 +73,8 @@ class SubQueue(Head):
 
     __slots__ = ("partition", "type")
 
-    def __init__(self, partition: QueuePartition, type_: str, home: Queue) -> None:
-        super().__init__(home, None)
+    def __init__(self, partition: QueuePartition, type_: str, queue: Queue) -> None:
+        super().__init__(queue, None)
         self.partition = partition
         self.type = type_
 
@@ -86,7 +86,7 @@ class SubQueue(Head):
 
         `WorkerGroup` has a method of the same name, so the scheduler can treat both classes alike.
         """
-        return None if self.turn is None or not self.partition.is_open else self
+        return None if self.sort_key is None or not self.partition.is_open else self
 
     def next_task(self) -> Task | None:
         """The task to lease next."""
@@ -95,19 +95,19 @@ class SubQueue(Head):
     def refresh(self) -> None:
         """Re-sort this sub-queue within its queue partition.
 
-        Call this when its first task changes, or when one of its gates opens or closes.
+        Call this when its first task changes, or when one of its limiters opens or closes.
         """
-        turn = self.next_turn()
+        sort_key = self.next_sort_key()
         heads = self.partition.heads
-        if turn is not None and self.turn is not None and self.partition.count == 1:
-            self.turn = turn  # A single sub-queue needs no sorting.
-            self.order = self.order_of(turn)
+        if sort_key is not None and self.sort_key is not None and self.partition.count == 1:
+            self.sort_key = sort_key  # A single sub-queue needs no sorting.
+            self.order = self.order_of(sort_key)
             return
-        if self.turn is not None:
+        if self.sort_key is not None:
             heads.remove(self)
-        self.turn = turn
-        if turn is not None:
-            self.order = self.order_of(turn)
+        self.sort_key = sort_key
+        if sort_key is not None:
+            self.order = self.order_of(sort_key)
             heads.add(self)
 
 
@@ -117,7 +117,7 @@ class Lane(Head):
     __slots__ = ("sub_queue",)
 
     def __init__(self, sub_queue: LimitedSubQueue, tenant: str | None) -> None:
-        super().__init__(sub_queue.home, tenant)
+        super().__init__(sub_queue.queue, tenant)
         self.sub_queue = sub_queue
 
     def offered_in(self) -> SubQueue:
@@ -126,15 +126,15 @@ class Lane(Head):
     def refresh(self) -> None:
         """Re-sort this lane within its sub-queue.
 
-        Call this when its first task changes, or when one of its gates opens or closes.
+        Call this when its first task changes, or when one of its limiters opens or closes.
         """
-        turn = self.next_turn()
+        sort_key = self.next_sort_key()
         heads = self.sub_queue.heads
-        if self.turn is not None:
+        if self.sort_key is not None:
             heads.remove(self)
-        self.turn = turn
-        if turn is not None:
-            self.order = self.order_of(turn)
+        self.sort_key = sort_key
+        if sort_key is not None:
+            self.order = self.order_of(sort_key)
             heads.add(self)
         self.sub_queue.refresh()
 
@@ -147,8 +147,8 @@ class LimitedSubQueue(SubQueue):
 
     __slots__ = ("heads", "lanes", "limits")
 
-    def __init__(self, partition: QueuePartition, type_: str, home: Queue, limits: Limits) -> None:
-        super().__init__(partition, type_, home)
+    def __init__(self, partition: QueuePartition, type_: str, queue: Queue, limits: Limits) -> None:
+        super().__init__(partition, type_, queue)
         self.limits = limits
         self.lanes: dict[str | None, Lane] = {}  # By tenant.
         # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
@@ -158,13 +158,13 @@ class LimitedSubQueue(SubQueue):
         lane = self.heads.first
         return None if lane is None else lane.tasks.first
 
-    def next_turn(self) -> int | None:
+    def next_sort_key(self) -> int | None:
         lane = self.heads.first
-        return None if lane is None or self.closed_gates or self.is_yielding else lane.turn
+        return None if lane is None or self.closed_limiters or self.is_yielding else lane.sort_key
 
-    def order_of(self, turn: int) -> int:
+    def order_of(self, sort_key: int) -> int:
         lane = self.heads.first
-        return turn if lane is None else lane.order
+        return sort_key if lane is None else lane.order
 
 
 class QueuePartition(Waiter):
@@ -201,7 +201,7 @@ class QueuePartition(Waiter):
     @property
     def is_open(self) -> bool:
         """Whether tasks may be leased."""
-        return not self.is_paused and not self.closed_gates
+        return not self.is_paused and not self.closed_limiters
 
     @property
     def is_idle(self) -> bool:
@@ -213,20 +213,20 @@ class QueuePartition(Waiter):
         limited = [each for by_limits in self.limited.values() for each in by_limits.values()]
         return [*self.sub_queues.values(), *limited]
 
-    def places(self) -> list[Head]:
+    def task_lists(self) -> list[Head]:
         """All lists that directly hold tasks: plain sub-queues and lanes, but not `suspects`."""
-        places: list[Head] = [*self.sub_queues.values()]
+        task_lists: list[Head] = [*self.sub_queues.values()]
         for by_limits in self.limited.values():
             for sub_queue in by_limits.values():
-                places.extend(sub_queue.lanes.values())
-        return places
+                task_lists.extend(sub_queue.lanes.values())
+        return task_lists
 
     def best(self, types: dict[str, None]) -> SubQueue | None:
         """The sub-queue that holds the next task to lease, among the tasks of these *types*.
 
         If *types* is empty, tasks of all types are considered.
         """
-        if self.is_paused or self.closed_gates:
+        if self.is_paused or self.closed_limiters:
             return None
         first = self.heads.first
         if first is None or not types or first.type in types:
@@ -246,7 +246,7 @@ class QueuePartition(Waiter):
 
 
 def _earlier(best: SubQueue | None, other: SubQueue | None) -> SubQueue | None:
-    if other is None or other.turn is None:
+    if other is None or other.sort_key is None:
         return best
     return other if best is None or other.order < best.order else best
 
@@ -255,18 +255,18 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     """Choose the sub-queue to serve next when tenants or queues are scheduled fairly.
 
     Within a queue, the tenant with the lowest fair scheduling counter comes first. Between queues
-    without weights, the task with the lowest sort key comes first (`turn_of`). Between queues with
-    weights, the task with the highest priority comes first. If priorities are equal, the queue with
-    the lowest counter comes first.
+    without weights, the task with the lowest sort key comes first (`sort_key_of`). Between queues
+    with weights, the task with the highest priority comes first. If priorities are equal, the queue
+    with the lowest counter comes first.
     """
-    by_home: dict[Queue, SubQueue] = {}
+    by_queue: dict[Queue, SubQueue] = {}
     for sub_queue in found:
-        other = by_home.get(sub_queue.home)
+        other = by_queue.get(sub_queue.queue)
         if other is None or sub_queue.order < other.order:
-            by_home[sub_queue.home] = sub_queue
-    if found[0].home.turns.weighted:
-        return min(by_home.values(), key=_by_weight)
-    return min(by_home.values(), key=by_turn)
+            by_queue[sub_queue.queue] = sub_queue
+    if found[0].queue.shares.weighted:
+        return min(by_queue.values(), key=_by_weight)
+    return min(by_queue.values(), key=by_sort_key)
 
 
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
@@ -277,5 +277,5 @@ def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
 
 def weighted_order(task: Task) -> tuple[int, int, int]:
     """The sort key of a pending task among the tasks of other queues, if queues have weights."""
-    home = task.kind.home
-    return -task.kind.priority, max(home.served, home.turns.clock), task.turn
+    queue = task.kind.queue_record
+    return -task.kind.priority, max(queue.served, queue.shares.clock), task.sort_key

@@ -103,8 +103,8 @@ class Listing:
                 yield page.number << PAGE_BITS, None
                 continue
             tasks = page.tasks
-            for place in range(bisect_left(tasks, number, key=_number) - 1, -1, -1):
-                task = tasks[place]
+            for position in range(bisect_left(tasks, number, key=_number) - 1, -1, -1):
+                task = tasks[position]
                 yield task.number, task if wanted.select((task,)) else None
 
     def search(

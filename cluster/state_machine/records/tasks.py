@@ -15,14 +15,14 @@ from quorate.cluster.state_machine.new_task import Extras, Kind
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
-    from quorate.cluster.state_machine.records.gates import Gate
-    from quorate.cluster.state_machine.records.namespaces import Space
+    from quorate.cluster.state_machine.records.limiters import Limiter
+    from quorate.cluster.state_machine.records.namespaces import Namespace
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.sub_queues import Head, PartitionKey
 
 
 @dataclass(slots=True, eq=False)
-class Moment:
+class EntryStamp:
     """The position and timestamps of a log entry, shared by all records that the entry changes."""
 
     index: int
@@ -47,30 +47,30 @@ class SharedKind:
         "argument",
         "content_type",
         "durations",
-        "gates",
-        "gates_version",
         "head",
         "holds_key",
-        "home",
         "is_limited",
         "level",
+        "limiters",
+        "limiters_version",
         "limits",
         "meta",
         "namespace",
+        "namespace_record",
         "partition_key",
         "plain",
         "policy",
         "priority",
         "queue",
+        "queue_record",
         "requires",
         "schedule",
-        "space",
         "tasks",
         "tenant",
         "type",
     )
 
-    def __init__(self, plain: Kind, space: Space, home: Queue) -> None:
+    def __init__(self, plain: Kind, namespace: Namespace, queue: Queue) -> None:
         self.plain = plain
         self.type = plain.type
         self.content_type = plain.content_type
@@ -86,9 +86,9 @@ class SharedKind:
         self.limits = plain.limits
         self.holds_key = plain.holds_key
         self.is_limited = plain.tenant is not None or bool(plain.limits)
-        self.space = space
-        self.home = home  # The queue that these tasks belong to.
-        self.level = home.level(plain.priority)  # The queue's pending tasks of this priority.
+        self.namespace_record = namespace
+        self.queue_record = queue
+        self.level = queue.level(plain.priority)  # The queue's pending tasks of this priority.
         self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
         self.tasks = 0  # How many tasks share this record.
         # The wait and run times of this task type; None before the first run.
@@ -96,34 +96,36 @@ class SharedKind:
         # The list (`SubQueue` or `Lane`) in which these tasks wait while they are pending. The
         # reference is valid only while at least one of them waits there.
         self.head: Head | None = None
-        # A cache of the gates (concurrency and rate limiters) that apply to these tasks. It is
-        # valid while `gates_version` equals `FlowControl.version`.
-        self.gates: tuple[tuple[Gate, int], ...] = ()
-        self.gates_version = 0
+        # A cache of the limiters that apply to these tasks. It is
+        # valid while `limiters_version` equals `FlowControl.version`.
+        self.limiters: tuple[tuple[Limiter, int], ...] = ()
+        self.limiters_version = 0
 
     @property
-    def has_gates(self) -> bool:
+    def has_limiters(self) -> bool:
         """Whether these tasks are subject to a named limit or to a limit of their queue."""
-        home = self.home
-        return len(self.limits) > 0 or home.gate is not None or home.tenant_gates is not None
+        queue = self.queue_record
+        return (
+            len(self.limits) > 0 or queue.limiter is not None or queue.tenant_limiters is not None
+        )
 
     def submitted(self, pending: int, scheduled: int) -> None:
         """Add new tasks to the counts of their namespace and queue."""
-        self.space.tally.submitted_ever += pending + scheduled
-        self.home.size += pending + scheduled
-        counts = self.space.tally.by_status
+        self.namespace_record.tally.submitted_ever += pending + scheduled
+        self.queue_record.size += pending + scheduled
+        counts = self.namespace_record.tally.by_status
         counts[PENDING] += pending
         counts[SCHEDULED] += scheduled
-        counts = self.home.by_status
+        counts = self.queue_record.by_status
         counts[PENDING] += pending
         counts[SCHEDULED] += scheduled
 
     def moved(self, before: TaskStatus, status: TaskStatus) -> None:
         """Update the counts of the namespace and the queue after a change of status."""
-        counts = self.space.tally.by_status
+        counts = self.namespace_record.tally.by_status
         counts[before] -= 1
         counts[status] += 1
-        counts = self.home.by_status
+        counts = self.queue_record.by_status
         counts[before] -= 1
         counts[status] += 1
 
@@ -224,9 +226,9 @@ class Task:
     kind: SharedKind
     extras: Extras | None
     status: TaskStatus
-    created: Moment
+    created: EntryStamp
     number: int  # Increases in the order of submission.
-    turn: int = 0  # Sort key of waiting tasks, the lowest first: see `turn_of`.
+    sort_key: int = 0  # Sort key of waiting tasks, the lowest first: see `sort_key_of`.
     run_at_ms: int | None = None
     expires_at_ms: int | None = None  # Wall time at which the task expires if still waiting.
     # Whether `run_at_ms` was a future date at submission: see `calendar.py`.
@@ -241,14 +243,16 @@ class Task:
     timer: int | None = None
 
 
-def blank_task(id_: str, payload: bytes, kind: SharedKind, created: Moment, number: int) -> Task:
+def blank_task(
+    id_: str, payload: bytes, kind: SharedKind, created: EntryStamp, number: int
+) -> Task:
     """Return a pending task with default values.
 
     Unlike `Task.__init__`, this function can be compiled by mypyc.
     """
     task = Task.__new__(Task)
     task.id, task.payload, task.kind = id_, payload, kind
-    task.status, task.created, task.number, task.turn = PENDING, created, number, 0
+    task.status, task.created, task.number, task.sort_key = PENDING, created, number, 0
     task.extras = task.run_at_ms = task.expires_at_ms = task.run = task.timer = None
     task.is_dated = task.has_key = task.is_past_date = False
     return task

@@ -107,9 +107,9 @@ def _with_options(kind: Kind, options: TypeOptions) -> Kind:
     """
     values: list[Any] = list(kind)
     policy: list[Any] = list(kind.policy)
-    for (bit, is_in_policy, place), value in zip(_PLACES, options[1:], strict=True):
+    for (bit, is_in_policy, position), value in zip(_PLACES, options[1:], strict=True):
         if value is not None and kind.left_out & bit:
-            (policy if is_in_policy else values)[place] = value
+            (policy if is_in_policy else values)[position] = value
     values[POLICY] = _new(Policy, policy)
     if tuple(values) == kind:
         return kind

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 UniqueKey = tuple[str, str, bytes]
 
 
-class Submission(NamedTuple):
+class RecentSubmission(NamedTuple):
     """The latest submission of a task that must be unique for a period (`Unique.period_ms`)."""
 
     key: UniqueKey
@@ -50,7 +50,7 @@ def scope_of(kind: Kind | SharedKind, unique: Unique) -> str:
     return (kind.tenant or "") if unique.in_queue else kind.queue
 
 
-def _by_end(submission: Submission) -> tuple[int, UniqueKey, bool, str]:
+def _by_end(submission: RecentSubmission) -> tuple[int, UniqueKey, bool, str]:
     return submission.until_ms, submission.key, submission.scope is None, submission.scope or ""
 
 
@@ -62,14 +62,14 @@ class UniqueTasks:
     def __init__(self) -> None:
         # Each innermost dict maps task ids to tasks.
         self.unfinished: dict[UniqueKey, dict[str, dict[str, Task]]] = {}
-        self.recent: dict[UniqueKey, dict[str | None, Submission]] = {}
-        self._ends: Ordered[Submission] = Ordered(_by_end)
+        self.recent: dict[UniqueKey, dict[str | None, RecentSubmission]] = {}
+        self._ends: Ordered[RecentSubmission] = Ordered(_by_end)
 
     def __len__(self) -> int:
         """The number of recent submissions."""
         return len(self._ends)
 
-    def __iter__(self) -> Iterator[Submission]:
+    def __iter__(self) -> Iterator[RecentSubmission]:
         """The recent submissions, in the order in which their records expire."""
         return iter(self._ends)
 
@@ -88,12 +88,12 @@ class UniqueTasks:
         if not by_scope:
             del self.unfinished[key]
 
-    def find(self, key: UniqueKey, scope: str | None) -> Submission | None:
+    def find(self, key: UniqueKey, scope: str | None) -> RecentSubmission | None:
         """The recent submission with this key and scope."""
         by_scope = self.recent.get(key)
         return None if by_scope is None else by_scope.get(scope)
 
-    def remember(self, submission: Submission) -> None:
+    def remember(self, submission: RecentSubmission) -> None:
         """Store *submission*, so that its duplicates are detected until it expires."""
         former = self.find(submission.key, submission.scope)
         if former is not None:
@@ -101,7 +101,7 @@ class UniqueTasks:
         self.recent.setdefault(submission.key, {})[submission.scope] = submission
         self._ends.add(submission)
 
-    def forget(self, submission: Submission) -> None:
+    def forget(self, submission: RecentSubmission) -> None:
         """Remove a submission record."""
         self._ends.remove(submission)
         by_scope = self.recent[submission.key]

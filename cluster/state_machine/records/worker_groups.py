@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import by_turn
+from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue, next_of
 from quorate.cluster.state_machine.records.tasks import SharedKind, Task
@@ -23,11 +23,11 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 # Namespace, queues, types, tags, and the node that the members are connected to.
 Profile = tuple[str, tuple[str, ...], tuple[str, ...], tuple[str, ...], str]
 
-by_seat: Final = attrgetter("seat")
+by_load: Final = attrgetter("load_key")
 _by_profile = attrgetter("profile")
 
 
-class Node:
+class WorkerNode:
     """A node that active workers are connected to. A node without worker groups is removed."""
 
     __slots__ = ("groups", "id", "is_suspended")
@@ -52,7 +52,7 @@ class WorkerGroup:
         "types",
     )
 
-    def __init__(self, profile: Profile, node: Node) -> None:
+    def __init__(self, profile: Profile, node: WorkerNode) -> None:
         self.profile = profile
         self.node = node
         self.types: dict[str, None] = dict.fromkeys(profile[2])
@@ -60,7 +60,7 @@ class WorkerGroup:
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []
         self.members: dict[int, Worker] = {}  # By worker number.
-        self.available: Ordered[Worker] = Ordered(by_seat)  # The members with free slots.
+        self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
         self.blocked_slots = 0  # The total number of blocked slots of all members.
 
     def serves(self, type_: str) -> bool:
@@ -79,9 +79,9 @@ class WorkerGroup:
         if len(partitions) == 1:
             return partitions[0].best(self.types)
         found = [each for each in [one.best(self.types) for one in partitions] if each is not None]
-        if len(found) > 1 and any(each.home.has_turns for each in found):
+        if len(found) > 1 and any(each.queue.is_shared_fairly for each in found):
             return next_of(found)
-        return min(found, key=by_turn, default=None)
+        return min(found, key=by_sort_key, default=None)
 
 
 class WorkerGroups:
@@ -102,7 +102,7 @@ class WorkerGroups:
     def __init__(self) -> None:
         self.by_profile: dict[Profile, WorkerGroup] = {}
         self.by_queue: dict[QueueKey, list[WorkerGroup]] = {}
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, WorkerNode] = {}
         self.of_worker: dict[int, WorkerGroup] = {}  # By worker number.
         # The workers that are reserved to run a task alone, by worker number.
         self.reserved: dict[int, Worker] = {}
@@ -136,7 +136,7 @@ class WorkerGroups:
 
     def dismiss(self, worker: Worker, ready: Ready) -> None:
         """Remove a worker that is no longer active."""
-        self.seat(worker, 0)
+        self.set_free_slots(worker, 0)
         group = self.of_worker.pop(worker.number)
         del group.members[worker.number]
         group.blocked_slots -= worker.blocked_slots
@@ -155,7 +155,7 @@ class WorkerGroups:
         self.dismiss(worker, ready)
         worker.node = node
         self.enlist(worker, ready)
-        self.seat(worker, free_slots)
+        self.set_free_slots(worker, free_slots)
 
     def look_again(self, groups: Iterable[WorkerGroup]) -> None:
         """Make the next scheduler pass check *groups*, even though they gained no free slots.
@@ -168,7 +168,7 @@ class WorkerGroups:
         for group in found:
             self.fresh[group] = None
 
-    def seat(self, worker: Worker, free_slots: int) -> None:
+    def set_free_slots(self, worker: Worker, free_slots: int) -> None:
         """Set a worker's free slots and update its position in its group.
 
         Call this after every change of the worker's leases.
@@ -179,18 +179,18 @@ class WorkerGroups:
         if group is None:
             worker.free_slots = 0
             return
-        if worker.seat is not None:
+        if worker.load_key is not None:
             group.available.remove(worker)
-            worker.seat = None
+            worker.load_key = None
         if free_slots > 0 and not worker.is_silent and not worker.is_reserved:
             load = len(worker.leases) * 1_000 // worker.slots
-            worker.seat = (load, worker.newest_token, worker.number)
+            worker.load_key = (load, worker.newest_token, worker.number)
             group.available.add(worker)
         if is_more:
             self.fresh[group] = None
 
     def block(self, worker: Worker, slots: int) -> None:
-        """Set how many slots of a worker cannot take tasks. Call `seat` afterwards."""
+        """Set how many slots of a worker cannot take tasks. Call `load_key` afterwards."""
         group = self.of_worker.get(worker.number)
         if group is not None:
             group.blocked_slots += slots - worker.blocked_slots
@@ -200,13 +200,13 @@ class WorkerGroups:
         """Stop giving a worker ordinary tasks, so that it can run a suspect task in isolation."""
         worker.is_reserved = True
         self.reserved[worker.number] = worker
-        self.seat(worker, worker.free_slots)
+        self.set_free_slots(worker, worker.free_slots)
 
     def release(self, worker: Worker) -> None:
         """End a worker's reservation, if it has one."""
         if self.reserved.pop(worker.number, None) is not None:
             worker.is_reserved = False
-            self.seat_again(worker)
+            self.make_available(worker)
 
     def add_suspect(self, worker: Worker, token: int, suspects_max: int) -> None:
         """Record that a worker holds a suspect under the lease *token*."""
@@ -218,14 +218,14 @@ class WorkerGroups:
         if limits is not None and limits.pop(token, None) is not None and not limits:
             del self.suspects_of[worker.number]
 
-    def seat_again(self, worker: Worker) -> None:
+    def make_available(self, worker: Worker) -> None:
         """Make a worker available again, as if it had just offered its slots."""
         free_slots = worker.free_slots
         worker.free_slots = 0
-        self.seat(worker, free_slots)
+        self.set_free_slots(worker, free_slots)
 
     def wait(self, kind: SharedKind, tasks: list[Task], ready: Ready) -> None:
-        """Add pending tasks that share one `Kind`. *tasks* must be sorted by `turn`.
+        """Add pending tasks that share one `Kind`. *tasks* must be sorted by `sort_key`.
 
         The next scheduler pass needs to include them only if a worker has free slots now. When a
         worker frees a slot later, the scheduler runs again anyway.
@@ -235,9 +235,9 @@ class WorkerGroups:
         # cannot be reused.
         if head is None or head.tasks.first is None:
             partition = ready.partitions.get(kind.partition_key) or self._open(kind, ready)
-            head = kind.head = ready.place_for(kind, partition)
+            head = kind.head = ready.head_for(kind, partition)
         head.tasks.extend(tasks)
-        if head.turn is None or tasks[0].turn < head.turn:
+        if head.sort_key is None or tasks[0].sort_key < head.sort_key:
             head.refresh()
         self.look_at(head.offered_in())
 
@@ -246,7 +246,7 @@ class WorkerGroups:
         available = [
             each for each in sub_queue.partition.groups if each.available.first is not None
         ]
-        if available and sub_queue.home.has_turns:
+        if available and sub_queue.queue.is_shared_fairly:
             # With fair scheduling, a task of another tenant or queue may have to go first.
             self.look_again(available)
         elif available:
@@ -259,7 +259,7 @@ class WorkerGroups:
 
     def _open(self, kind: SharedKind, ready: Ready) -> QueuePartition:
         key = kind.partition_key
-        partition = ready.open(key, kind.home)
+        partition = ready.open(key, kind.queue_record)
         for group in self.by_queue.get(key[:2], ()):
             self._attend(group, partition)
         return partition
@@ -267,7 +267,7 @@ class WorkerGroups:
     def _found(self, profile: Profile, ready: Ready) -> WorkerGroup:
         node = self.nodes.get(profile[4])
         if node is None:
-            node = self.nodes[profile[4]] = Node(profile[4])
+            node = self.nodes[profile[4]] = WorkerNode(profile[4])
         group = self.by_profile[profile] = node.groups[profile] = WorkerGroup(profile, node)
         for queue in profile[1]:
             self.by_queue.setdefault((profile[0], queue), []).append(group)

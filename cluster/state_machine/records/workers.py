@@ -50,4 +50,4 @@ class Worker:
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
-    seat: tuple[int, int, int] | None = None
+    load_key: tuple[int, int, int] | None = None

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.schedules import due_moments
+from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
     SCHEDULES_FROM,
     DeleteSchedule,
@@ -103,7 +103,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
         schedules.add(schedule)
     else:
         _redefine(state, schedule, definition, now_ms)
-    due_moments.happened(state, "schedule_changed", schedule)
+    due_occurrences.happened(state, "schedule_changed", schedule)
     return ScheduleChanged(schedule.name, is_new=known is None)
 
 
@@ -117,7 +117,7 @@ def _redefine(state: State, schedule: Schedule, definition: Definition, now_ms: 
         schedules.begin_anew(schedule, now_ms)
         return
     if definition.catch_up is not CatchUp.ALL:
-        due_moments.drop_backlog(state, schedule)
+        due_occurrences.drop_backlog(state, schedule)
     schedules.refresh(schedule)  # Update the timer, because the jitter may have changed.
 
 
@@ -136,7 +136,7 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
         return _unknown(command.name)
     state.bytes_used -= schedule_bytes(schedule)
     state.of(Schedules).remove(schedule)
-    due_moments.happened(state, "schedule_deleted", schedule)
+    due_occurrences.happened(state, "schedule_deleted", schedule)
     return ScheduleChanged(schedule.name)
 
 
@@ -156,7 +156,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     if schedule.is_paused and schedule.note == command.note:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, command.note, is_paused=True)
-    due_moments.happened(state, "schedule_paused", schedule, command.note)
+    due_occurrences.happened(state, "schedule_paused", schedule, command.note)
     return ScheduleChanged(schedule.name)
 
 
@@ -176,7 +176,7 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     if not schedule.is_paused:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, None, is_paused=False)
-    due_moments.happened(state, "schedule_resumed", schedule)
+    due_occurrences.happened(state, "schedule_resumed", schedule)
     return ScheduleChanged(schedule.name)
 
 
@@ -196,7 +196,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     if task is not None and task.kind.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
     now_ms = calendar.date_ms(state, state.now.wall_ms)
-    return due_moments.submit(state, schedule, now_ms, command.task_id)
+    return due_occurrences.submit(state, schedule, now_ms, command.task_id)
 
 
 def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused: bool) -> None:

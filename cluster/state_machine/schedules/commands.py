@@ -110,7 +110,7 @@ class Plan(NamedTuple):
     number: int
     after_ms: int
     # The occurrences in ascending order, including those that the schedule already has.
-    moments: tuple[int, ...]
+    occurrences: tuple[int, ...]
     is_last_known: bool  # Whether the schedule ends with the last of these occurrences.
     missed: int = 0  # How many earlier occurrences are left out, because they are too late to run.
     missed_until_ms: int = 0  # The newest occurrence that is left out.

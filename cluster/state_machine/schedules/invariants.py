@@ -18,14 +18,14 @@ def check(state: State) -> Iterator[str]:
     for key, schedule in state.of(Schedules).by_key.items():
         if key != schedule.key or schedule.definition.kind.schedule != schedule.name:
             yield f"schedule {schedule.name} is stored under the key {key}"
-        yield from _moments(state, schedule)
+        yield from _occurrences(state, schedule)
 
 
 def _open_tasks(state: State) -> Iterator[str]:
     """`open_tasks` lists exactly the unfinished tasks of each schedule."""
     expected: dict[tuple[str, str], list[str]] = {}
-    for namespace, space in state.spaces.items():
-        for task in space.tasks.values():
+    for namespace, namespace_record in state.namespaces.items():
+        for task in namespace_record.tasks.values():
             if task.kind.schedule is not None and not task.status.is_final:
                 expected.setdefault((namespace, task.kind.schedule), []).append(task.id)
     there = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
@@ -53,7 +53,7 @@ def _collections(state: State) -> Iterator[str]:
     timed = [each for each in schedules if each.timer is not None]
     if list(schedules.timers) != sorted(timed, key=by_timer):
         yield "the timers do not match the schedules"
-    if schedules.unplanned != {each.number: each for each in schedules if each.needs_moments}:
+    if schedules.unplanned != {each.number: each for each in schedules if each.needs_occurrences}:
         yield "schedules.unplanned does not match the schedules that need more run times"
     paused = sum(each.is_paused for each in schedules)
     if schedules.paused != paused:
@@ -66,12 +66,12 @@ def _collections(state: State) -> Iterator[str]:
         yield f"schedule numbers are not unique, or exceed newest_number: {numbers}"
 
 
-def _moments(state: State, schedule: Schedule) -> Iterator[str]:
+def _occurrences(state: State, schedule: Schedule) -> Iterator[str]:
     """A schedule's occurrences are sorted, and each of its unfinished tasks has a `run_at_ms`."""
-    moments = (schedule.after_ms, *schedule.moments)
-    if any(later <= earlier for earlier, later in pairwise(moments)):
-        yield f"schedule {schedule.name} has its run times in the wrong order: {moments}"
+    occurrences = (schedule.after_ms, *schedule.occurrences)
+    if any(later <= earlier for earlier, later in pairwise(occurrences)):
+        yield f"schedule {schedule.name} has its run times in the wrong order: {occurrences}"
     for task_id in state.of(Schedules).open_tasks.get(schedule.key, ()):
-        task = state.spaces[schedule.namespace].tasks[task_id]
+        task = state.namespaces[schedule.namespace].tasks[task_id]
         if task.run_at_ms is None:
             yield f"task {task_id} of schedule {schedule.name} has no run_at_ms"

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.tasks import SharedKind, Task
-from quorate.cluster.state_machine.schedules import due_moments
+from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import schedule_bytes
@@ -88,7 +88,7 @@ SCHEDULES = Part(
     free=None,
     check=check,
     bytes_used=lambda state: sum(map(schedule_bytes, state.of(Schedules))),
-    timers=(Timer(Clock.WALL, due_moments.next_ms, due_moments.take_due),),
+    timers=(Timer(Clock.WALL, due_occurrences.next_ms, due_occurrences.take_due),),
     task_opened=_task_opened,
     task_ended=_task_ended,
     overrun_changed=_overrun_changed,

@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.state import State
 class LastRun(NamedTuple):
     """The newest task of a schedule."""
 
-    moment_ms: int
+    occurrence_ms: int
     task_id: str
     status: TaskStatus | None  # None if the task was removed.
 
@@ -47,8 +47,8 @@ class ScheduleView(NamedTuple):
     is_paused: bool
     note: str | None
     after_ms: int  # All occurrences up to this time have been handled.
-    moments: tuple[int, ...]  # The next occurrences, as far as they are known.
-    is_last_known: bool  # Whether the schedule ends with the last of `moments`.
+    occurrences: tuple[int, ...]  # The next occurrences, as far as they are known.
+    is_last_known: bool  # Whether the schedule ends with the last of `occurrences`.
     # An occurrence that is postponed until the schedule's earlier tasks have ended.
     queued_ms: int | None
     last: LastRun | None
@@ -85,7 +85,7 @@ class Unplanned(NamedTuple):
     name: str
     number: int
     after_ms: int
-    moments: tuple[int, ...]
+    occurrences: tuple[int, ...]
     timing: Timing
     catch_up: CatchUp
     jitter_ms: int
@@ -197,7 +197,7 @@ def _unplanned(schedule: Schedule) -> Unplanned:
         schedule.name,
         schedule.number,
         schedule.after_ms,
-        schedule.moments,
+        schedule.occurrences,
         definition.timing,
         definition.catch_up,
         definition.jitter_ms,
@@ -212,7 +212,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
         is_paused=schedule.is_paused,
         note=schedule.note,
         after_ms=schedule.after_ms,
-        moments=schedule.moments,
+        occurrences=schedule.occurrences,
         is_last_known=schedule.is_last_known,
         queued_ms=schedule.queued_ms,
         last=_last(state, schedule),

@@ -1,9 +1,9 @@
 """The records of schedules, and the collections derived from them.
 
-An occurrence (`moment` in the code) is a calendar time, in milliseconds, at which a schedule is
-due. This module only stores the data, and `due_moments.py` decides when to submit tasks. The state
-machine does not compute occurrences, because time zone data differ between hosts. The leader puts
-the next occurrences into the log (`cluster/replication/schedule_planner.py`).
+An occurrence is a calendar time, in milliseconds, at which a schedule is
+due. This module only stores the data, and `due_occurrences.py` decides when to submit tasks. The
+state machine does not compute occurrences, because time zone data differ between hosts. The leader
+puts the next occurrences into the log (`cluster/replication/schedule_planner.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # The leader computes more occurrences when a schedule has fewer than this many left.
-MOMENTS_MIN = 5
+OCCURRENCES_MIN = 5
 # If calendar time is set back by more than this, a schedule may repeat occurrences that it has
 # already handled.
 SET_BACK_MS = 60_000
@@ -100,9 +100,11 @@ class Schedule:
     # Changes whenever the schedule's timing changes, so that an outdated `Plan` can be detected.
     number: int
     after_ms: int  # All occurrences up to this time have been handled.
-    moments: tuple[int, ...] = ()  # The next occurrences, as far as the leader has computed them.
-    is_last_known: bool = False  # Whether the schedule ends with the last of `moments`.
-    # True if all times in `moments` are overdue, so the leader must compute later ones.
+    occurrences: tuple[
+        int, ...
+    ] = ()  # The next occurrences, as far as the leader has computed them.
+    is_last_known: bool = False  # Whether the schedule ends with the last of `occurrences`.
+    # True if all times in `occurrences` are overdue, so the leader must compute later ones.
     is_behind: bool = False
     # An occurrence that is postponed until the schedule's earlier tasks have ended.
     queued_ms: int | None = None
@@ -132,9 +134,9 @@ class Schedule:
         return self.queued_ms
 
     @property
-    def needs_moments(self) -> bool:
+    def needs_occurrences(self) -> bool:
         """Whether the leader must compute this schedule's next occurrences."""
-        is_short = self.is_behind or len(self.moments) < MOMENTS_MIN
+        is_short = self.is_behind or len(self.occurrences) < OCCURRENCES_MIN
         return is_short and not self.is_last_known and not self.is_paused
 
 
@@ -220,7 +222,7 @@ class Schedules:
             schedule.timer = timer
             if timer is not None:
                 self.timers.add(schedule)
-        if schedule.needs_moments:
+        if schedule.needs_occurrences:
             self.unplanned[schedule.number] = schedule
         else:
             self.unplanned.pop(schedule.number, None)
@@ -234,7 +236,7 @@ class Schedules:
         self.newest_number += 1
         schedule.number = self.newest_number
         schedule.after_ms = now_ms
-        schedule.moments = ()
+        schedule.occurrences = ()
         schedule.is_last_known = schedule.is_behind = False
         self.refresh(schedule)
 
@@ -269,7 +271,7 @@ class Schedules:
             return None
         if schedule.postponed_ms is not None and not self.is_busy(schedule.key):
             return due_key(schedule.held_until_ms, schedule.number)
-        if schedule.is_behind or not schedule.moments:
+        if schedule.is_behind or not schedule.occurrences:
             return None
         return due_key(max(_start_ms(schedule), schedule.held_until_ms), schedule.number)
 
@@ -326,20 +328,20 @@ def _start_ms(schedule: Schedule) -> int:
     The delay is capped, so that it never reaches past the following occurrence. The delay comes
     from a hash of the occurrence, so it is the same on every node.
     """
-    first = schedule.moments[0]
+    first = schedule.occurrences[0]
     jitter_ms = schedule.definition.jitter_ms
     if not jitter_ms:
         return first
-    if len(schedule.moments) > 1:
-        jitter_ms = min(jitter_ms, schedule.moments[1] - first)
+    if len(schedule.occurrences) > 1:
+        jitter_ms = min(jitter_ms, schedule.occurrences[1] - first)
     digest = blake2b(task_id_of(schedule.key, first).encode(), digest_size=8).digest()
     return first + int.from_bytes(digest) % (jitter_ms + 1)
 
 
-def task_id_of(key: ScheduleKey, moment_ms: int) -> str:
+def task_id_of(key: ScheduleKey, occurrence_ms: int) -> str:
     """The task id for an occurrence: a version 8 UUID (RFC 9562, §5.8), the same on every node."""
     namespace, name = key
-    written = f"{len(namespace)}:{namespace}{name}:{moment_ms}".encode()
+    written = f"{len(namespace)}:{namespace}{name}:{occurrence_ms}".encode()
     digits = blake2b(written, digest_size=16).hexdigest()
     variant = "89ab"[int(digits[16], 16) % 4]
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.tasks import leases, transitions
 
 # At most this many workers may run suspects at once, because each of these workers must be checked
 # again for every log entry.
-PLACES_MAX = 100
+WORKERS_MAX = 100
 
 
 def charge(state: State, worker: Worker) -> None:
@@ -42,7 +42,7 @@ def charge(state: State, worker: Worker) -> None:
     if len(worker.leases) != 1:
         return
     (task_id,) = worker.leases.values()
-    run = transitions.run_of(state, state.spaces[worker.namespace].tasks[task_id])
+    run = transitions.run_of(state, state.namespaces[worker.namespace].tasks[task_id])
     # If the task was not a suspect yet, restart the count. Its old value may come from before state
     # machine version 3, when `killed` also counted workers that had other tasks.
     run.killed = run.killed + 1 if run.is_suspect else 1
@@ -61,8 +61,8 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         token = run.lease_token
         # A task that was blamed for a crash is queued behind the other suspects, which are less
         # likely to crash a worker.
-        turn = transitions.next_turn(state, task.kind.priority) if run.killed else None
-        leases.give_back(state, task, why="worker lost", turn=turn)
+        sort_key = transitions.next_sort_key(state, task.kind.priority) if run.killed else None
+        leases.give_back(state, task, why="worker lost", sort_key=sort_key)
         if task.status is PENDING:
             run.late_token = token
             transitions.set_error(state, run, _why_it_waits(run.killed))
@@ -78,15 +78,15 @@ def isolate(state: State) -> None:
     sub_queues = [
         sub_queue for sub_queue in state.ready.suspects if not sub_queue.partition.is_paused
     ]
-    turns = [(_first_turn(sub_queue), at) for at, sub_queue in enumerate(sub_queues)]
-    heapify(turns)
+    sort_keys = [(_first_sort_key(sub_queue), at) for at, sub_queue in enumerate(sub_queues)]
+    heapify(sort_keys)
     # The worker groups that had no free worker. This pass does not try them again.
     stuck: list[list[WorkerGroup]] = []
     # For each suspect that is blocked by a concurrency or rate limit, the worker groups that could
     # run it.
     limited: list[list[WorkerGroup]] = []
-    while turns:
-        _, at = heappop(turns)
+    while sort_keys:
+        _, at = heappop(sort_keys)
         groups = groups_of(sub_queues[at])
         if groups in stuck:
             continue
@@ -95,8 +95,10 @@ def isolate(state: State) -> None:
         elif not _serve(state, sub_queues[at], groups):
             stuck.append(groups)
         elif sub_queues[at].tasks.first is not None:
-            heappush(turns, (_first_turn(sub_queues[at]), at))
-    _release_others(state, [groups for groups in stuck + limited if _is_place_left(state, groups)])
+            heappush(sort_keys, (_first_sort_key(sub_queues[at]), at))
+    _release_others(
+        state, [groups for groups in stuck + limited if _may_run_another(state, groups)]
+    )
 
 
 def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
@@ -107,7 +109,7 @@ def free_worker(state: State, groups: list[WorkerGroup]) -> Worker | None:
 
     Reserved workers go first, then those that have gone longest without a new task.
     """
-    if not _is_place_left(state, groups):
+    if not _may_run_another(state, groups):
         return None
     free = [
         worker for worker in reserved_in(state, groups) if worker.free_slots and not worker.leases
@@ -138,7 +140,7 @@ def _reserve_one(state: State, groups: list[WorkerGroup]) -> None:
     Does nothing if the maximum number of workers are already running suspects, or while another
     reserved worker is still finishing its tasks.
     """
-    if not _is_place_left(state, groups):
+    if not _may_run_another(state, groups):
         return
     reserved = [worker for worker in reserved_in(state, groups) if not is_blocked(worker)]
     if any(worker.leases and not _runs_one(state, worker) for worker in reserved):
@@ -167,11 +169,11 @@ def _release_others(state: State, awaiting: list[list[WorkerGroup]]) -> None:
             state.groups.release(reserved[number])
 
 
-def _is_place_left(state: State, groups: list[WorkerGroup]) -> bool:
+def _may_run_another(state: State, groups: list[WorkerGroup]) -> bool:
     """Whether one more worker of these groups may run a suspect."""
     running = sum(_runs_one(state, worker) for worker in reserved_in(state, groups))
     members = sum(len(group.members) for group in groups)
-    return running < min(max(1, members // 2), PLACES_MAX)
+    return running < min(max(1, members // 2), WORKERS_MAX)
 
 
 def _runs_one(state: State, worker: Worker) -> bool:
@@ -179,14 +181,14 @@ def _runs_one(state: State, worker: Worker) -> bool:
     task_id = next(iter(worker.leases.values()), None)
     if task_id is None:
         return False
-    run = state.spaces[worker.namespace].tasks[task_id].run
+    run = state.namespaces[worker.namespace].tasks[task_id].run
     return run is not None and run.is_suspect
 
 
-def _first_turn(sub_queue: SubQueue) -> int:
+def _first_sort_key(sub_queue: SubQueue) -> int:
     first = sub_queue.tasks.first
     assert first is not None, "a sub-queue must have a task"
-    return first.turn
+    return first.sort_key
 
 
 def _why_it_waits(killed: int) -> str:

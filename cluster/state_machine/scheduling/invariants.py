@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import PLACE_STEP, TaskStatus, WorkerStatus, place_of
+from quorate.cluster.state_machine.model import ARRIVAL_STEP, TaskStatus, WorkerStatus, arrival_of
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.ready_tasks import partition_key
 from quorate.cluster.state_machine.records.sub_queues import (
@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records.sub_queues import (
     by_order,
 )
 from quorate.cluster.state_machine.records.tasks import key_of
-from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import former_isolation, isolation
 from quorate.cluster.state_machine.scheduling.scheduler import least_loaded
@@ -37,20 +37,20 @@ def _pending(state: State) -> Iterator[str]:
     """Each pending task is in exactly one sub-queue, unless its key or an overrun holds it back."""
     waiting = Counter[int]()
     for partition in state.ready.partitions.values():
-        for head in (*partition.places(), *partition.suspects.values()):
+        for head in (*partition.task_lists(), *partition.suspects.values()):
             waiting.update(task.number for task in head.tasks)
     pending = [task for task in state.all_tasks() if task.status is TaskStatus.PENDING]
     for task in pending:
         is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
         if waiting[task.number] != is_ready:
             yield f"task {task.id} is in {waiting[task.number]} sub-queues, expected {is_ready:d}"
-        place = place_of(task.turn, task.kind.priority)
-        if not 0 < place <= state.newest_place or place % PLACE_STEP:
+        arrival = arrival_of(task.sort_key, task.kind.priority)
+        if not 0 < arrival <= state.newest_arrival or arrival % ARRIVAL_STEP:
             yield (
-                f"task {task.id} has arrival number {place}, "
-                f"expected a multiple of {PLACE_STEP} up to {state.newest_place}"
+                f"task {task.id} has arrival number {arrival}, "
+                f"expected a multiple of {ARRIVAL_STEP} up to {state.newest_arrival}"
             )
-    if len(Counter(task.turn for task in pending)) != len(pending):
+    if len(Counter(task.sort_key for task in pending)) != len(pending):
         yield "two pending tasks have the same sort key"
 
 
@@ -63,7 +63,7 @@ def _partitions(state: State) -> Iterator[str]:
             yield f"queue partition {key} is empty"
         if partition.count != len(partition.every()):
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
-        ready = [each for each in partition.every() if each.turn is not None]
+        ready = [each for each in partition.every() if each.sort_key is not None]
         if sorted(ready, key=by_order) != list(partition.heads):
             yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
         yield from _sub_queues(partition)
@@ -88,15 +88,15 @@ def _sub_queues(partition: QueuePartition) -> Iterator[str]:
 def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) -> Iterator[str]:
     name = f"sub-queue {type_} of {partition.key}"
     lanes = sub_queue.lanes.values()
-    if sorted([lane for lane in lanes if lane.turn is not None], key=by_order) != list(
+    if sorted([lane for lane in lanes if lane.sort_key is not None], key=by_order) != list(
         sub_queue.heads
     ):
         yield f"{name}: its heads list does not match its lanes"
     first = sub_queue.heads.first
     position: tuple[int | None, int | None] = (None, None)
-    if first is not None and not sub_queue.closed_gates:
-        position = first.turn, first.order
-    if (sub_queue.turn, sub_queue.turn and sub_queue.order) != position:
+    if first is not None and not sub_queue.closed_limiters:
+        position = first.sort_key, first.order
+    if (sub_queue.sort_key, sub_queue.sort_key and sub_queue.order) != position:
         yield f"{name}: its sort key differs from that of its first lane"
     for tenant, lane in sub_queue.lanes.items():
         yield from _tasks(partition, lane, type_)
@@ -105,17 +105,17 @@ def _lanes(partition: QueuePartition, sub_queue: LimitedSubQueue, type_: str) ->
 
 
 def _tasks(
-    partition: QueuePartition, place: Head, type_: str, *, is_apart: bool = False
+    partition: QueuePartition, head: Head, type_: str, *, is_apart: bool = False
 ) -> Iterator[str]:
     """The tasks in a `SubQueue` or `Lane` are sorted, and no task is in the wrong list."""
     name = f"sub-queue {type_} of {partition.key}"
-    tasks = list(place.tasks)
-    turns = [task.turn for task in tasks]
-    if turns != sorted(turns):
-        yield f"{name} is not sorted by Task.turn"
-    if not tasks or place.turn != (None if is_apart or place.closed_gates else turns[0]):
+    tasks = list(head.tasks)
+    sort_keys = [task.sort_key for task in tasks]
+    if sort_keys != sorted(sort_keys):
+        yield f"{name} is not sorted by sort key"
+    if not tasks or head.sort_key != (None if is_apart or head.closed_limiters else sort_keys[0]):
         yield f"{name}: its sort key differs from its first task's"
-    elif place.turn is not None and place.order != place.order_of(place.turn):
+    elif head.sort_key is not None and head.order != head.order_of(head.sort_key):
         yield f"{name}: its order does not match its tenant's rank"
     for task in tasks:
         if is_apart != (task.run is not None and task.run.is_suspect):
@@ -124,14 +124,14 @@ def _tasks(
             yield f"task {task.id} is in the sub-queue of another type"
         if task.status is not TaskStatus.PENDING:
             yield f"task {task.id} is {task.status}, but in a sub-queue"
-        if not is_apart and task.kind.head is not place:
+        if not is_apart and task.kind.head is not head:
             yield f"task {task.id} is not in the sub-queue or lane that kind.head points to"
 
 
 def _groups(state: State) -> Iterator[str]:
     """Each active worker is in the right group. The members with free slots are sorted by load."""
     members = Counter[Profile]()
-    seated: defaultdict[Profile, list[Worker]] = defaultdict(list)
+    available: defaultdict[Profile, list[Worker]] = defaultdict(list)
     for worker in state.all_workers():
         group = state.groups.of_worker.get(worker.number)
         if (group is not None) != (worker.status is WorkerStatus.ACTIVE):
@@ -144,18 +144,18 @@ def _groups(state: State) -> Iterator[str]:
         members[group.profile] += 1
         load = len(worker.leases) * 1_000 // worker.slots if worker.slots else 0
         is_served = worker.free_slots > 0 and not worker.is_silent and not worker.is_reserved
-        seat = (load, worker.newest_token, worker.number) if is_served else None
-        if worker.seat != seat:
-            yield f"worker {worker.id} has sort key {worker.seat}, expected {seat}"
-        if seat is not None:
-            seated[group.profile].append(worker)
+        load_key = (load, worker.newest_token, worker.number) if is_served else None
+        if worker.load_key != load_key:
+            yield f"worker {worker.id} has sort key {worker.load_key}, expected {load_key}"
+        if load_key is not None:
+            available[group.profile].append(worker)
     for profile, group in state.groups.by_profile.items():
         if group.profile != profile or not group.members or len(group.members) != members[profile]:
             there = len(group.members)
             yield f"worker group {profile} has {there} members, expected {members[profile]}"
         if group.blocked_slots != sum(each.blocked_slots for each in group.members.values()):
             yield f"worker group {profile} has the wrong number of blocked slots"
-        if sorted(seated[profile], key=by_seat) != list(group.available):
+        if sorted(available[profile], key=by_load) != list(group.available):
             yield f"worker group {profile}: wrong list of available members"
         served = [
             partition.key
@@ -171,7 +171,7 @@ def _groups(state: State) -> Iterator[str]:
 
 
 def _nodes(state: State) -> Iterator[str]:
-    """Each `Node` lists exactly the worker groups connected to it, and is never empty."""
+    """Each `WorkerNode` lists exactly the worker groups connected to it, and is never empty."""
     groups_of: defaultdict[str, dict[Profile, WorkerGroup]] = defaultdict(dict)
     for profile, group in state.groups.by_profile.items():
         groups_of[profile[4]][profile] = group

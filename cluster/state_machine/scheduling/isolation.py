@@ -16,10 +16,10 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.model import PLACES_PER_MS, place_of
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
@@ -51,7 +51,7 @@ def ahead_of(state: State, task: Task, worker: Worker) -> Task | None:
     for partition in group.partitions:
         for sub_queue in partition.suspects.values():
             first, _ = _first(sub_queue)
-            is_due = first.turn < task.turn and not transitions.is_expired(state, first)
+            is_due = first.sort_key < task.sort_key and not transitions.is_expired(state, first)
             is_open = is_due and not partition.is_paused and group.serves(sub_queue.type)
             if is_open and is_admitted(state, sub_queue) and _may_join(state, sub_queue, worker):
                 found.append(sub_queue)
@@ -80,7 +80,7 @@ def free_worker(state: State, sub_queue: SubQueue) -> Worker | None:
         if not _is_overdue(state, sub_queue):
             return None
     found = [_first_to_join(state, sub_queue, group) for group in groups]
-    return min([worker for worker in found if worker is not None], key=by_seat, default=None)
+    return min([worker for worker in found if worker is not None], key=by_load, default=None)
 
 
 def end_reservations(state: State) -> None:
@@ -192,8 +192,8 @@ def _is_trial_running(state: State, groups: list[WorkerGroup]) -> bool:
 
 def _is_overdue(state: State, sub_queue: SubQueue) -> bool:
     task, _ = _first(sub_queue)
-    since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
-    return task.kind.has_gates and since_ms + LIMITED_WAIT_MS <= state.now.cluster_ms
+    since_ms = arrival_of(task.sort_key, task.kind.priority) // ARRIVALS_PER_MS
+    return task.kind.has_limiters and since_ms + LIMITED_WAIT_MS <= state.now.cluster_ms
 
 
 def _is_drained(state: State, worker: Worker) -> bool:
@@ -250,4 +250,4 @@ def _first(sub_queue: SubQueue) -> tuple[Task, Run]:
 def _by_suspicion(sub_queue: SubQueue) -> tuple[int, int]:
     """Sorts the least suspected tasks first, so that they need not wait for further crashes."""
     task, run = _first(sub_queue)
-    return -run.suspects_max, task.turn
+    return -run.suspects_max, task.sort_key

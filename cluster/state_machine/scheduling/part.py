@@ -20,12 +20,16 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.gates import Waiter
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.limiters import Waiter
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue, SubQueue
-from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.records.worker_groups import (
+    WorkerGroup,
+    WorkerGroups,
+    WorkerNode,
+)
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import (
     invariants,
@@ -36,19 +40,19 @@ from quorate.cluster.state_machine.scheduling import (
 from quorate.cluster.state_machine.state import State
 
 
-def _dump_paused(_state: State, space: Space) -> Contents:
-    return batches(queue.name for queue in space.queues if queue.is_paused)
+def _dump_paused(_state: State, namespace: Namespace) -> Contents:
+    return batches(queue.name for queue in namespace.queues if queue.is_paused)
 
 
 def _load_paused(loading: Loading, *names: str) -> None:
-    queues = loading.space.queues
+    queues = loading.namespace_record.queues
     for name in names:
         queues.set_paused(queues.open(name), is_paused=True)
 
 
 def _free_queues(state: State) -> Iterator[None]:
-    for space in state.spaces.values():
-        space.queues = Queues()
+    for namespace in state.namespaces.values():
+        namespace.queues = Queues()
         yield
 
 
@@ -63,7 +67,7 @@ QUEUES = Part(
 _WORKERS = Layout(
     Worker,
     last={2: "newest_token", 3: "ahead"},
-    derived=("seat",),
+    derived=("load_key",),
     shared=("status", "node", "namespace", "queues", "types", "tags", "code_version"),
 )
 
@@ -72,36 +76,36 @@ class _WithoutSession(dict[int, Worker]):
     """The loaded workers whose session has not been read yet, by number."""
 
 
-def _dump_workers(state: State, space: Space) -> Contents:
+def _dump_workers(state: State, namespace: Namespace) -> Contents:
     # A token and a UUID take about 50 bytes.
-    for some in batches(space.roster, lambda worker: 50 * len(worker.leases)):
+    for some in batches(namespace.roster, lambda worker: 50 * len(worker.leases)):
         yield _WORKERS.columns(state, some, leases=lambda leases: tuple(leases.items()))
 
 
 def _load_workers(loading: Loading, *columns: Any) -> None:
     """Load workers. The tasks of their leases are loaded already."""
-    state, space = loading.state, loading.space
+    state, namespace = loading.state, loading.namespace_record
     for worker in _WORKERS.records(
         loading,
         columns,
         len(columns[0]),
         status=WorkerStatus,
-        leases=lambda pairs: {token: space.tasks[task_id].id for token, task_id in pairs},
+        leases=lambda pairs: {token: namespace.tasks[task_id].id for token, task_id in pairs},
     ):
         worker.id = loading.intern(worker.id)
-        space.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
-        space.roster.add(worker)
+        namespace.workers[worker.id] = loading.notes(_WithoutSession)[worker.number] = worker
+        namespace.roster.add(worker)
         if worker.status is not WorkerStatus.LOST:
-            _add_suspects(state, space, worker)
+            _add_suspects(state, namespace, worker)
         if worker.status is WorkerStatus.ACTIVE:
-            space.tally.workers_active += 1
+            namespace.tally.workers_active += 1
             state.groups.enlist(worker, state.ready)
-            state.groups.seat(worker, worker.free_slots)
+            state.groups.set_free_slots(worker, worker.free_slots)
 
 
-def _add_suspects(state: State, space: Space, worker: Worker) -> None:
+def _add_suspects(state: State, namespace: Namespace, worker: Worker) -> None:
     for token, task_id in worker.leases.items():
-        run = space.tasks[task_id].run
+        run = namespace.tasks[task_id].run
         if run is not None and run.is_suspect:
             state.groups.add_suspect(worker, token, run.suspects_max)
 
@@ -136,9 +140,9 @@ def _free_workers(state: State) -> Iterator[None]:
     state.groups = WorkerGroups()
     state.sessions.clear()
     state.lost.clear()
-    for space in state.spaces.values():
-        space.workers.clear()
-        yield from space.roster.drain()
+    for namespace in state.namespaces.values():
+        namespace.workers.clear()
+        yield from namespace.roster.drain()
 
 
 WORKERS = Part(
@@ -203,7 +207,7 @@ def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
         case None:
             # This sub-queue or worker group was removed before the snapshot was taken. Use an
             # empty group as a placeholder.
-            return WorkerGroup(("", (), (), (), ""), Node(""))
+            return WorkerGroup(("", (), (), (), ""), WorkerNode(""))
         case (profile,):
             return state.groups.by_profile[profile]
         case (key, type_):
@@ -214,9 +218,9 @@ def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
 
 
 def _free_sub_queues(state: State) -> Iterator[None]:
-    """Break the reference cycles between sub-queues, queue partitions, worker groups and gates."""
+    """Break the reference cycles between sub-queues, partitions, worker groups and limiters."""
     for partition in state.ready.partitions.values():
-        for head in (*partition.places(), *partition.every(), *partition.suspects.values()):
+        for head in (*partition.task_lists(), *partition.every(), *partition.suspects.values()):
             yield from head.tasks.drain()
             _detach(head)
             head.share = None
@@ -233,11 +237,11 @@ def _free_sub_queues(state: State) -> Iterator[None]:
 
 
 def _detach(waiter: Waiter) -> None:
-    """Break the reference cycles between a waiter and its gates."""
-    for gate, _ in waiter.gates:
-        gate.waiters.clear()
-        gate.siblings = None
-    waiter.gates = ()
+    """Break the reference cycles between a waiter and its limiters."""
+    for limiter, _ in waiter.limiters:
+        limiter.waiters.clear()
+        limiter.siblings = None
+    waiter.limiters = ()
 
 
 SCHEDULER = Part(

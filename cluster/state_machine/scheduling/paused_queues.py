@@ -22,19 +22,19 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
 
     Refused: QUEUES_FULL when too many queues are paused.
     """
-    space = state.open_space(command.namespace)
-    queue = space.queues.by_name.get(command.queue)
+    namespace = state.open_namespace(command.namespace)
+    queue = namespace.queues.by_name.get(command.queue)
     if queue is not None and queue.is_paused:
         return PauseChanged(queue.name, is_paused=True, is_duplicate=True)
-    if space.queues.paused >= PAUSED_MAX:
+    if namespace.queues.paused >= PAUSED_MAX:
         return Refused(
             Refusal.QUEUES_FULL,
             f"{PAUSED_MAX} queues are paused, which is the limit: resume some",
             ("paused_full", PAUSED_MAX),
         )
 
-    queue = space.queues.open(command.queue)
-    space.queues.set_paused(queue, is_paused=True)
+    queue = namespace.queues.open(command.queue)
+    namespace.queues.set_paused(queue, is_paused=True)
     state.ready.set_paused((command.namespace, queue.name), is_paused=True)
     state.happened_to_cluster("queue_paused", queue=queue.name)
     return PauseChanged(queue.name, is_paused=True, is_duplicate=False)
@@ -43,7 +43,7 @@ def pause(state: State, command: PauseQueue) -> PauseChanged | Refused:
 @handles(ResumeQueue, code=16, since=1, traffic=UPKEEP, scope=of_queue, describe=all_fields)
 def resume(state: State, command: ResumeQueue) -> PauseChanged | Refused:
     """Allow the queue's tasks to be leased again, and lease them now if workers have free slots."""
-    queues = state.space(command.namespace).queues
+    queues = state.namespace(command.namespace).queues
     queue = queues.by_name.get(command.queue)
     if queue is None or not queue.is_paused:
         return PauseChanged(command.queue, is_paused=False, is_duplicate=True)

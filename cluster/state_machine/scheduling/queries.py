@@ -7,7 +7,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import PLACES_PER_MS, Lease, TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, Lease, TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
@@ -82,7 +82,7 @@ class GetWorker(Query[WorkerView | None]):
 @answers(GetWorker, scope=no_queue, hides=Hides.ANSWER)
 def get_worker(state: State, query: GetWorker) -> WorkerView | None:
     """The worker, if it exists."""
-    worker = state.space(query.namespace).workers.get(query.worker_id)
+    worker = state.namespace(query.namespace).workers.get(query.worker_id)
     return None if worker is None else _worker(state, worker)
 
 
@@ -100,7 +100,7 @@ class ListWorkers(Query[WorkerPage]):
 def list_workers(state: State, query: ListWorkers) -> WorkerPage:
     """A page of the workers. Its cursor is the number of the last worker."""
     workers, following = page_of(
-        state.space(query.namespace).roster.after(query.cursor or 0),
+        state.namespace(query.namespace).roster.after(query.cursor or 0),
         query.limit,
         key=lambda worker: worker.number,
         is_wanted=lambda worker: query.sees is None or all(map(query.sees, worker.queues)),
@@ -123,7 +123,7 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
 @answers(WorkerLeases, scope=of_worker, hides=Hides.NOTHING)
 def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
     """The leases of a worker; none if it does not exist."""
-    worker = state.space(query.namespace).workers.get(query.worker_id)
+    worker = state.namespace(query.namespace).workers.get(query.worker_id)
     return () if worker is None else leases.held_by(state, worker, above=query.above)
 
 
@@ -155,7 +155,7 @@ class GetQueue(Query[QueueView | None]):
 @answers(GetQueue, scope=of_queue, hides=Hides.NOTHING)
 def get_queue(state: State, query: GetQueue) -> QueueView | None:
     """The queue, if it exists."""
-    queue = state.space(query.namespace).queues.by_name.get(query.queue)
+    queue = state.namespace(query.namespace).queues.by_name.get(query.queue)
     return None if queue is None else _queue(queue)
 
 
@@ -173,7 +173,7 @@ class ListQueues(Query[QueuePage]):
 def list_queues(state: State, query: ListQueues) -> QueuePage:
     """A page of the queues. Its cursor is the name of the last queue."""
     queues, following = page_of(
-        state.space(query.namespace).queues.after(query.cursor or ""),
+        state.namespace(query.namespace).queues.after(query.cursor or ""),
         query.limit,
         key=lambda queue: queue.name,
         is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
@@ -188,7 +188,7 @@ def _running(state: State, task: Task) -> RunningTask:
 
 
 def _worker(state: State, worker: Worker) -> WorkerView:
-    tasks = state.space(worker.namespace).tasks
+    tasks = state.namespace(worker.namespace).tasks
     running = list(islice(worker.leases.values(), worker.slots))
     return WorkerView(
         id=worker.id,
@@ -213,11 +213,11 @@ def _worker(state: State, worker: Worker) -> WorkerView:
 
 
 def _queue(queue: Queue) -> QueueView:
-    place = queue.oldest_place()
+    arrival = queue.oldest_arrival()
     return QueueView(
         name=queue.name,
         is_paused=queue.is_paused,
         by_status=tuple(queue.by_status.items()),
-        pending_since_ms=None if place is None else place // PLACES_PER_MS,
+        pending_since_ms=None if arrival is None else arrival // ARRIVALS_PER_MS,
         settings=queue.settings,
     )

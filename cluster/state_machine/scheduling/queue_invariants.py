@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import TaskStatus, by_turn
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.model import TaskStatus, by_sort_key
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.tasks import Task
@@ -16,16 +16,16 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for name, space in state.spaces.items():
-        yield from _queues(name, space)
+    for name, namespace in state.namespaces.items():
+        yield from _queues(name, namespace)
     yield from _partitions(state)
 
 
-def _queues(namespace: str, space: Space) -> Iterator[str]:
+def _queues(namespace: str, namespace_record: Namespace) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
-    queues = space.queues
+    queues = namespace_record.queues
     tasks: dict[str, list[Task]] = {}
-    for task in space.listing:
+    for task in namespace_record.listing:
         tasks.setdefault(task.kind.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
@@ -53,17 +53,17 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
         yield f"queue {name}: {queue.size} tasks counted, expected {len(tasks)}"
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]
     waiting = [task for level in queue.pending.values() for task in level]
-    if sorted(waiting, key=by_turn) != sorted(pending, key=by_turn):
+    if sorted(waiting, key=by_sort_key) != sorted(pending, key=by_sort_key):
         yield f"queue {name}: its per-priority lists do not match its pending tasks"
     for priority, level in queue.pending.items():
-        turns = [task.turn for task in level if task.kind.priority == priority]
-        if len(turns) != len(level) or turns != sorted(turns):
+        sort_keys = [task.sort_key for task in level if task.kind.priority == priority]
+        if len(sort_keys) != len(level) or sort_keys != sorted(sort_keys):
             yield f"queue {name}: the list for priority {priority} is unsorted or has wrong tasks"
 
 
 def _partitions(state: State) -> Iterator[str]:
     """A queue partition is paused if and only if its queue is."""
     for (namespace, name, _), partition in state.ready.partitions.items():
-        queue = state.space(namespace).queues.by_name.get(name)
+        queue = state.namespace(namespace).queues.by_name.get(name)
         if partition.is_paused != (queue is not None and queue.is_paused):
             yield f"queue partition {partition.key}: is_paused differs from its queue"

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.sub_queues import Head, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_seat
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
@@ -39,7 +39,7 @@ _Hidden = list[tuple[Head, savings.Saving]]
 def match(state: State) -> None:
     """Lease tasks in order, until no worker with a free slot can take a waiting task.
 
-    The task with the lowest sort key (`turn`) goes first, to the least loaded worker that serves
+    The task with the lowest sort key goes first, to the least loaded worker that serves
     it. If that task has expired, it is marked as expired instead of being leased. This costs one
     unit of the log entry's work budget (`units_left`). The pass stops early when that budget runs
     out or after `LEASES_MAX` leases. The remaining work then stays in `fresh` for the next pass.
@@ -90,7 +90,11 @@ def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | Worke
     """
     sources: list[SubQueue | WorkerGroup] = []
     for source in fresh:
-        if isinstance(source, SubQueue) and source.home.has_turns and source.turn is not None:
+        if (
+            isinstance(source, SubQueue)
+            and source.queue.is_shared_fairly
+            and source.sort_key is not None
+        ):
             sources.extend(source.partition.groups)
         else:
             sources.append(source)
@@ -102,18 +106,18 @@ def _serve_all(
 ) -> None:
     """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key."""
     sub_queues = [source.best() for source in sources]
-    turns = [
-        (sub_queue.turn, at) for at, sub_queue in enumerate(sub_queues) if sub_queue is not None
+    sort_keys = [
+        (sub_queue.sort_key, at) for at, sub_queue in enumerate(sub_queues) if sub_queue is not None
     ]
-    heapify(turns)
-    while turns:
-        turn, at = turns[0]
+    heapify(sort_keys)
+    while sort_keys:
+        sort_key, at = sort_keys[0]
         sub_queue = sources[at].best()
-        if sub_queue is not None and sub_queue.turn != turn:
+        if sub_queue is not None and sub_queue.sort_key != sort_key:
             # The heap entry is stale: its task was already leased through another of the *sources*.
-            heapreplace(turns, (sub_queue.turn, at))
+            heapreplace(sort_keys, (sub_queue.sort_key, at))
         elif sub_queue is None or not _serve(state, sub_queue, token_max, hidden):
-            heappop(turns)
+            heappop(sort_keys)
 
 
 def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -> bool:
@@ -130,7 +134,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -
     if run is not None and run.unstarted_by:
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
     if task.expires_at_ms is None or not transitions.is_expired(state, task):
-        if not (task.kind.has_gates and _yields(state, task, sub_queue, hidden)):
+        if not (task.kind.has_limiters and _yields(state, task, sub_queue, hidden)):
             suspect = _suspect_before(state, task, worker)
             if suspect is None:
                 leases.grant(state, task, worker)
@@ -149,7 +153,7 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
     if saving is None:
         return False
-    head = sub_queue if saving.gate.siblings is None else task.kind.head
+    head = sub_queue if saving.limiter.siblings is None else task.kind.head
     assert head is not None, "a pending task must have a sub-queue or lane"
     head.is_yielding = True
     head.refresh()
@@ -176,7 +180,7 @@ def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | Non
             worker = _first_other(group, but)
         if worker is None or group.node.is_suspended or not group.serves(sub_queue.type):
             continue
-        if best is None or by_seat(worker) < by_seat(best):
+        if best is None or by_load(worker) < by_load(best):
             best = worker
     return best
 
@@ -234,7 +238,7 @@ def _may_wait_in_worker(state: State, task: Task) -> bool:
     kind = task.kind
     # Ordering keys, limits and timeouts take effect when a task is leased. A task that has any of
     # them must therefore start at once, and cannot be prefetched.
-    if task.has_key or kind.has_gates or kind.policy.timeout_ms is not None:
+    if task.has_key or kind.has_limiters or kind.policy.timeout_ms is not None:
         return False
     run = task.run
     # A task whose last worker was lost may have caused the crash. Do not prefetch it. Prefetched

@@ -22,11 +22,11 @@ def check(state: State) -> Iterator[str]:
 
 def _listed(state: State) -> Iterator[str]:
     """The worker list and the counter of a namespace match its workers."""
-    for name, space in state.spaces.items():
-        tally = space.tally
-        if sorted(space.workers.values(), key=by_number) != list(space.roster):
+    for name, namespace in state.namespaces.items():
+        tally = namespace.tally
+        if sorted(namespace.workers.values(), key=by_number) != list(namespace.roster):
             yield f"{name}: the worker list does not match the workers, or is out of order"
-        active = sum(worker.status is WorkerStatus.ACTIVE for worker in space.workers.values())
+        active = sum(worker.status is WorkerStatus.ACTIVE for worker in namespace.workers.values())
         if tally.workers_active != active:
             yield f"{name}: {tally.workers_active} workers counted as active, expected {active}"
 
@@ -55,7 +55,7 @@ def _leases(state: State) -> Iterator[str]:
     """Each running task has exactly one lease, and its worker holds it."""
     given: dict[int, str] = {}
     for worker in state.all_workers():
-        tasks = state.spaces[worker.namespace].tasks
+        tasks = state.namespaces[worker.namespace].tasks
         for token, task_id in worker.leases.items():
             if token in given:
                 yield f"lease {token} was granted for both {given[token]} and {task_id}"
@@ -92,7 +92,7 @@ def _running_suspects(state: State) -> Iterator[str]:
     """No worker holds more suspects than these allow. In version 3, a suspect runs alone."""
     expected: dict[int, dict[int, int]] = {}
     for worker in state.all_workers():
-        tasks = state.spaces[worker.namespace].tasks
+        tasks = state.namespaces[worker.namespace].tasks
         held = {token: tasks.get(task_id) for token, task_id in worker.leases.items()}
         limits = {
             token: task.run.suspects_max

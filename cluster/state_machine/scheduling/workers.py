@@ -87,7 +87,7 @@ def _of_new_worker(command: Register) -> Scope:
 )
 def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
-    worker = state.space(command.namespace).workers.get(command.worker_id)
+    worker = state.namespace(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost(worker)
@@ -113,11 +113,11 @@ def register(state: State, command: Register) -> Registered | Refused:
         code_version=command.code_version,
         has_child_processes=command.has_child_processes,
     )
-    space = state.open_space(worker.namespace)
-    space.workers[worker.id] = worker
-    space.roster.add(worker)
+    namespace = state.open_namespace(worker.namespace)
+    namespace.workers[worker.id] = worker
+    namespace.roster.add(worker)
     state.bytes_used += sizes.worker_bytes(worker)
-    space.tally.workers_active += 1
+    namespace.tally.workers_active += 1
     state.sessions[worker.number] = worker
     state.groups.enlist(worker, state.ready)
     state.happened_to_worker("worker_joined", worker)
@@ -147,7 +147,7 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             # An offer of 0 slots does not extend the session, because the gateway also makes such
             # an offer after the worker has disconnected.
             leases.renew(state, worker)
-        state.groups.seat(worker, leases.free_slots_of(worker))
+        state.groups.set_free_slots(worker, leases.free_slots_of(worker))
         scheduler.match(state)
     return Offered(leases.held_by(state, worker, above=worker.epoch_token))
 
@@ -175,7 +175,7 @@ def heartbeat(state: State, command: Heartbeat) -> Renewed | Refused:
     blocked_slots = min(command.blocked_slots, worker.slots)
     if blocked_slots != worker.blocked_slots:
         state.groups.block(worker, blocked_slots)
-        leases.seat(state, worker)
+        leases.update_free_slots(state, worker)
     lost = tuple(token for token in command.lease_tokens if token not in worker.leases)
     named = dict.fromkeys(command.lease_tokens)
     cancel = _reconcile(state, worker, named)
@@ -189,7 +189,7 @@ def _reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> tuple
     A lease that is younger than one heartbeat interval is not revoked, because it may still be on
     its way to the worker.
     """
-    tasks = state.spaces[worker.namespace].tasks
+    tasks = state.namespaces[worker.namespace].tasks
     given_before_ms = state.now.cluster_ms - state.heartbeat_ms
     cancel = []
     for token, task_id in list(worker.leases.items()):
@@ -224,17 +224,17 @@ def leave(state: State, command: Leave) -> Left | Refused:
     worker = _session(state, command.namespace, command.worker_id)
     if isinstance(worker, Refused):
         return worker
-    space = state.spaces[worker.namespace]
+    namespace = state.namespaces[worker.namespace]
     if worker.status is WorkerStatus.ACTIVE:
         _retire(state, worker, WorkerStatus.DRAINING)
     state.happened_to_worker("worker_left", worker)
     task_ids = tuple(worker.leases.values())
     for task_id in task_ids:
-        leases.give_back(state, space.tasks[task_id], why="worker left")
+        leases.give_back(state, namespace.tasks[task_id], why="worker left")
     overruns.end_all(state, worker)
     del state.sessions[worker.number]
-    del space.workers[worker.id]
-    space.roster.remove(worker)
+    del namespace.workers[worker.id]
+    namespace.roster.remove(worker)
     state.bytes_used -= sizes.worker_bytes(worker)
     return Left(task_ids)
 
@@ -284,7 +284,7 @@ def expire_due(state: State) -> bool:
             lose(state, worker)
         return True
 
-    tasks = state.spaces[worker.namespace].tasks
+    tasks = state.namespaces[worker.namespace].tasks
     # Prefetched tasks are not suspected of having crashed the worker.
     if len(worker.leases) > worker.slots:
         return_from_lost(state, tasks[next(reversed(worker.leases.values()))])
@@ -314,7 +314,7 @@ def is_owed_time(state: State, worker: Worker) -> bool:
     task_id = next(reversed(worker.leases.values()), None)
     if task_id is None or state.machine_version < leases.WHOLE_LEASES_FROM:
         return False
-    run = state.spaces[worker.namespace].tasks[task_id].run
+    run = state.namespaces[worker.namespace].tasks[task_id].run
     assert run is not None, "a running task must have a Run record"
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
     return run.leased_at_ms + state.lease_ms > state.now.cluster_ms
@@ -329,7 +329,7 @@ def wait_longer(state: State, worker: Worker) -> None:
     worker.is_silent = True
     worker.deadline_ms = state.now.cluster_ms + state.lease_ms
     state.sessions.move_to_end(worker.number)
-    state.groups.seat(worker, worker.free_slots)
+    state.groups.set_free_slots(worker, worker.free_slots)
 
 
 def lose(state: State, worker: Worker) -> None:
@@ -390,23 +390,23 @@ def remember(state: State, worker: Worker) -> None:
 def forget(state: State, worker: Worker) -> None:
     """Remove a lost worker."""
     del state.lost[worker.number]
-    space = state.spaces[worker.namespace]
-    del space.workers[worker.id]
-    space.roster.remove(worker)
+    namespace = state.namespaces[worker.namespace]
+    del namespace.workers[worker.id]
+    namespace.roster.remove(worker)
     state.bytes_used -= sizes.worker_bytes(worker)
 
 
 def _retire(state: State, worker: Worker, status: WorkerStatus) -> None:
     """Change the status of a worker; if it was active, remove it from its worker group."""
     if worker.status is WorkerStatus.ACTIVE:
-        state.spaces[worker.namespace].tally.workers_active -= 1
+        state.namespaces[worker.namespace].tally.workers_active -= 1
         state.groups.dismiss(worker, state.ready)
         worker.is_reserved = False
     worker.status = status
 
 
 def _session(state: State, namespace: str, worker_id: str) -> Worker | Refused:
-    worker = state.space(namespace).workers.get(worker_id)
+    worker = state.namespace(namespace).workers.get(worker_id)
     if worker is None:
         return Refused(
             Refusal.WORKER_UNKNOWN,

@@ -78,18 +78,18 @@ def list_failures(state: State, query: ListFailures) -> Failures:
 
     The cursor is the sort key of the last task examined.
     """
-    bound = state.newest_place + 1 if query.cursor is None else query.cursor
+    bound = state.newest_arrival + 1 if query.cursor is None else query.cursor
     count = EXAMINED_MAX // (1 + query.filter.surcharge)
-    tasks = list(islice(state.space(query.namespace).dead.before(bound), count))
+    tasks = list(islice(state.namespace(query.namespace).dead.before(bound), count))
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str], list[Task]] = {}
-    following = tasks[-1].turn if len(tasks) == count else None
+    following = tasks[-1].sort_key if len(tasks) == count else None
     examined = 0
     for task in wanted.select(tasks):
         if examined >= EXAMINED_MAX:
             following = bound
             break
-        bound = task.turn
+        bound = task.sort_key
         examined += PATTERN_WORK + surcharge_of_pattern(task)
         pattern = pattern_of(_run_of(task).error)
         if wanted.error is not None and wanted.error != pattern:

@@ -114,7 +114,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    listing = state.space(query.namespace).listing
+    listing = state.namespace(query.namespace).listing
     found: list[TaskView] = []
     examined = 0
     for look in listing.search(bound, wanted, query.sees):
@@ -154,7 +154,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     action = filtered_actions.ACTIONS[query.action]
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    looks = state.space(query.namespace).listing.search(bound, wanted)
+    looks = state.namespace(query.namespace).listing.search(bound, wanted)
     matching = examined = 0
     for look in looks:
         if look.task is not None and action.applies(look.task):
@@ -187,12 +187,12 @@ class ListDead(Query[DeadPage]):
 @answers(ListDead, scope=of_queue, hides=Hides.CURSORS)
 def list_dead(state: State, query: ListDead) -> DeadPage:
     """A page of the matching dead letters. Its cursor is the sort key of a task."""
-    dead = state.space(query.namespace).dead
+    dead = state.namespace(query.namespace).dead
     wanted = TaskFilter(queue=query.queue, type=query.type)
     tasks, following = page_of(
         dead.after(query.cursor or 0),
         query.limit,
-        key=lambda task: task.turn,
+        key=lambda task: task.sort_key,
         is_wanted=lambda task: bool(wanted.select((task,))),
     )
     total = dead.count(queue=query.queue, type_=query.type)

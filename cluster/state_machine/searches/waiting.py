@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import PENDING, TaskStatus
-from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.tasks import Run, SharedKind, Task, key_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling import isolation
@@ -33,7 +33,7 @@ def waiting(state: State, task: Task) -> Waiting:
     if task.status is not PENDING:
         return _FOR_NOTHING
     kind = task.kind
-    if kind.home.is_paused:
+    if kind.queue_record.is_paused:
         return Waiting("paused", f"the queue {kind.queue} is paused")
     groups = [
         group
@@ -47,18 +47,18 @@ def waiting(state: State, task: Task) -> Waiting:
     return (
         _for_overrun(task)
         or _for_key(task)
-        or _for_gate(state, kind)
+        or _for_limiter(state, kind)
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
 
 
 def _for_overrun(task: Task) -> Waiting | None:
-    home, key = task.kind.home, key_of(task)
-    if key is not None and key in home.overrun_keys:
-        run = f"a run of task {home.overrun_keys[key]} has timed out"
+    queue, key = task.kind.queue_record, key_of(task)
+    if key is not None and key in queue.overrun_keys:
+        run = f"a run of task {queue.overrun_keys[key]} has timed out"
         return Waiting("key", f"{run}, and keeps the key {key!r} until its handler has stopped")
-    if task.id in home.overrun_tasks:
+    if task.id in queue.overrun_tasks:
         run = "the task's last run has timed out, but its handler has not stopped"
         return Waiting("earlier_run", f"{run}; the schedule allows no overlap")
     return None
@@ -68,7 +68,7 @@ def _for_key(task: Task) -> Waiting | None:
     key = key_of(task)
     if key is None or task.has_key:
         return None
-    owner = task.kind.home.keys[key].owner
+    owner = task.kind.queue_record.keys[key].owner
     assert owner is not None, "a key that a task waits for must have an owner"
     detail = f"task {owner.id}, which is {owner.status}, has the key {key!r}"
     if owner.status is TaskStatus.FAILED:
@@ -76,41 +76,43 @@ def _for_key(task: Task) -> Waiting | None:
     return Waiting("key", detail)
 
 
-def _for_gate(state: State, kind: SharedKind) -> Waiting | None:
+def _for_limiter(state: State, kind: SharedKind) -> Waiting | None:
     """Return the limit that blocks the task: a named limit, or a limit of its queue or tenant."""
     now_ms = state.flow.now_ms
     closed = [
-        (gate, share) for gate, share in state.flow.gates_of(kind) if not gate.admits(share, now_ms)
+        (limiter, share)
+        for limiter, share in state.flow.limiters_of(kind)
+        if not limiter.admits(share, now_ms)
     ]
     full = [each for each in closed if not each[0].has_room(each[1])]
     for what in ("limit", "queue", "tenant"):
-        for gate, share in closed if what == "limit" else full:
-            if gate.key[0] == what:
-                reason = f"limit:{gate.key[2]}" if what == "limit" else what
-                detail = _why_closed(gate, share, now_ms)
-                if state.flow.overruns.by_token and not gate.has_room(share):
+        for limiter, share in closed if what == "limit" else full:
+            if limiter.key[0] == what:
+                reason = f"limit:{limiter.key[2]}" if what == "limit" else what
+                detail = _why_closed(limiter, share, now_ms)
+                if state.flow.overruns.by_token and not limiter.has_room(share):
                     detail += "; runs that have timed out count until their handlers have stopped"
                 return Waiting(reason, detail)
-    for gate, share in closed:
-        return Waiting("rate", _why_closed(gate, share, now_ms))
+    for limiter, share in closed:
+        return Waiting("rate", _why_closed(limiter, share, now_ms))
     return None
 
 
-def _why_closed(gate: Gate, share: int, now_ms: int) -> str:
-    what, _, name, tenant = gate.key
+def _why_closed(limiter: Limiter, share: int, now_ms: int) -> str:
+    what, _, name, tenant = limiter.key
     whose = f" of the tenant {tenant}" if tenant else ""
     subject = f"the limit {name}{whose}" if what == "limit" else f"the queue {name}"
-    if gate.has_room(share):
-        seconds = -(-(gate.opens_ms() - now_ms) // 1_000)
+    if limiter.has_room(share):
+        seconds = -(-(limiter.opens_ms() - now_ms) // 1_000)
         if what == "tenant":
             subject = f"the tenant {tenant} in {subject}"
         return f"the rate of {subject} allows the next start in {seconds} s; older tasks go first"
     if what != "limit":
-        tasks = f"1 task{whose} runs" if gate.used == 1 else f"{gate.used} tasks{whose} run"
-        return f"{tasks} in {subject}, which allows {gate.concurrency}"
-    if gate.concurrency is not None and share > gate.concurrency:
-        return f"the task needs {share} units of {subject}, which has only {gate.concurrency}"
-    in_use = f"{gate.used} of {gate.concurrency} units of {subject}"
+        tasks = f"1 task{whose} runs" if limiter.used == 1 else f"{limiter.used} tasks{whose} run"
+        return f"{tasks} in {subject}, which allows {limiter.concurrency}"
+    if limiter.concurrency is not None and share > limiter.concurrency:
+        return f"the task needs {share} units of {subject}, which has only {limiter.concurrency}"
+    in_use = f"{limiter.used} of {limiter.concurrency} units of {subject}"
     return f"{in_use} are in use, and the task needs {share}"
 
 
@@ -120,7 +122,7 @@ def _for_saving(state: State, task: Task) -> Waiting | None:
     saving = None if is_suspect else savings.saving_against(state, task)
     if saving is None:
         return None
-    what, _, name, tenant = saving.gate.key
+    what, _, name, tenant = saving.limiter.key
     if what == "limit":
         reason, subject = f"limit:{name}", f"the limit {name}"
     else:

@@ -24,7 +24,7 @@ NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, an
 HEADER = (
     "now.index", "now.term", "now.cluster_ms", "now.wall_ms",
     "lease_ms", "heartbeat_ms", "grace_until_ms",
-    "newest_number", "newest_place", "newest_token",
+    "newest_number", "newest_arrival", "newest_token",
     "memory_bytes_max", "bytes_used", "bytes_ended", "machine_version",
     "calendar_offset_ms",
     "term_starts", "set_backs",

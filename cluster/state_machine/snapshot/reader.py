@@ -11,8 +11,8 @@ from typing import Any
 
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.parts import Loading
-from quorate.cluster.state_machine.records.namespaces import Space
-from quorate.cluster.state_machine.records.tasks import Moment
+from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.snapshot.format import HEADER, SNAPSHOT_VERSION, NumberedSection
 
 
@@ -30,7 +30,7 @@ class Loader:
         self._loading = Loading(self._machine.state)
         self._read: dict[str, Callable[..., None]] = {
             "header": self._header,
-            "space": self._begin_space,
+            "space": self._begin_namespace,
             "end": self._end,
         }
         for section in self._machine.state.parts.sections:
@@ -73,17 +73,17 @@ class Loader:
             )
         self._machine.state_hash = state_hash
         state = self._machine.state
-        state.now = Moment(*values[:4])
+        state.now = EntryStamp(*values[:4])
         state.flow.now_ms = state.now.cluster_ms
         for name, value in zip(HEADER[4 : len(values)], values[4:], strict=True):
             setattr(state, name, value)
 
-    def _begin_space(
+    def _begin_namespace(
         self, name: str, submitted_ever: int, removed_ever: int, completed_ever: int
     ) -> None:
         self._loading.namespace = name
-        self._loading.space = self._machine.state.spaces[name] = Space()
-        tally = self._loading.space.tally
+        self._loading.namespace_record = self._machine.state.namespaces[name] = Namespace()
+        tally = self._loading.namespace_record.tally
         tally.submitted_ever = submitted_ever
         tally.removed_ever = removed_ever
         tally.completed_ever = completed_ever

@@ -26,12 +26,12 @@ def _sections(machine: StateMachine) -> Iterator[tuple[Any, ...]]:
     version, header = format_of(state.machine_version)
     yield "header", version, machine.state_hash, *attrgetter(*header)(state)
     yield from _outside_namespaces(state, before_tasks=True)
-    for name, space in state.spaces.items():
-        tally = space.tally
+    for name, namespace in state.namespaces.items():
+        tally = namespace.tally
         yield "space", name, tally.submitted_ever, tally.removed_ever, tally.completed_ever
         for section in state.parts.sections:
             if isinstance(section, NamespaceSection):
-                yield from _named(section.name, section.dump(state, space))
+                yield from _named(section.name, section.dump(state, namespace))
     yield from _outside_namespaces(state, before_tasks=False)
     yield ("end",)
 

@@ -33,7 +33,7 @@ def time_out(state: State) -> bool:
     if state.machine_version >= overruns.OVERRUNS_FROM:
         overruns.begin(state, task, run)
     worker = leases.take_back(state, task)
-    leases.doubt(state, worker, run)
+    leases.mark_if_silent(state, worker, run)
     if state.machine_version >= leases.FAILURES_COUNTED_FROM:
         worker.tasks_processed += 1
     outcomes.fail_attempt(state, task, "timeout", may_retry=True, worker_id=worker.id)

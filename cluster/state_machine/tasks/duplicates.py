@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.records.idempotency import Remembered, slot_o
 from quorate.cluster.state_machine.records.namespaces import by_number
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.unique_tasks import (
-    Submission,
+    RecentSubmission,
     UniqueKey,
     scope_of,
     unique_key,
@@ -100,7 +100,7 @@ def find_equal(state: State, kind: Kind, unique: Unique, visible: Patterns) -> s
     return max(equal, key=by_number).id if equal else None
 
 
-def _submissions(state: State, key: UniqueKey, tenant: str | None) -> Iterable[Submission]:
+def _submissions(state: State, key: UniqueKey, tenant: str | None) -> Iterable[RecentSubmission]:
     """The records under *key*, without those that name a tenant other than *tenant*."""
     by_scope = state.unique_tasks.recent.get(key, {})
     if tenant is None:
@@ -108,7 +108,9 @@ def _submissions(state: State, key: UniqueKey, tenant: str | None) -> Iterable[S
     return [by_scope[scope] for scope in (tenant, None) if scope in by_scope]
 
 
-def _counts(state: State, submission: Submission, tenant: str | None, visible: Patterns) -> bool:
+def _counts(
+    state: State, submission: RecentSubmission, tenant: str | None, visible: Patterns
+) -> bool:
     """Whether a recent submission counts. *tenant* is None for a task with a `unique_key`."""
     if state.machine_version < SCOPES_FROM:
         return True
@@ -132,7 +134,9 @@ def remember_unique(state: State, kind: Kind, task_id: str, unique: Unique) -> N
     """Begin the period of a new task that is unique among recent tasks."""
     now_ms = state.now.wall_ms
     key, scope = unique_key(kind, unique), stored_scope(state, kind, unique)
-    state.unique_tasks.remember(Submission(key, task_id, now_ms, now_ms + unique.period_ms, scope))
+    state.unique_tasks.remember(
+        RecentSubmission(key, task_id, now_ms, now_ms + unique.period_ms, scope)
+    )
 
 
 def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:

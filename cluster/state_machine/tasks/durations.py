@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine.model import PLACES_PER_MS, place_of
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.durations import TypeDurations
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
@@ -21,7 +21,7 @@ def add_wait(state: State, task: Task, run: Run) -> None:
     if state.machine_version < COUNTED_FROM:
         return
     kind = task.kind
-    since_ms = place_of(task.turn, kind.priority) // PLACES_PER_MS
+    since_ms = arrival_of(task.sort_key, kind.priority) // ARRIVALS_PER_MS
     if run.leased_at_ms is None or since_ms > run.leased_at_ms:
         found = kind.durations or _open(task)
         found.waited.add(max(0, state.now.cluster_ms - since_ms))
@@ -40,5 +40,5 @@ def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
 
 def _open(task: Task) -> TypeDurations:
     kind = task.kind
-    kind.durations = found = kind.space.durations.of(kind.type)
+    kind.durations = found = kind.namespace_record.durations.of(kind.type)
     return found

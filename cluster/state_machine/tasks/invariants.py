@@ -7,8 +7,13 @@ from collections.abc import Iterator
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, TaskStatus, by_turn, due_key
-from quorate.cluster.state_machine.records.namespaces import Space, by_number
+from quorate.cluster.state_machine.model import (
+    DELIVERIES_KILLED_MAX,
+    TaskStatus,
+    by_sort_key,
+    due_key,
+)
+from quorate.cluster.state_machine.records.namespaces import Namespace, by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.state import State, by_timeout
@@ -17,32 +22,32 @@ from quorate.cluster.state_machine.tasks import outcomes, transitions
 
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
-    for rule in (_spaces, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
+    for rule in (_namespaces, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
         yield from rule(state)
-    for name, space in state.spaces.items():
-        yield from _dead(name, space)
-        for page in space.listing.pages():
+    for name, namespace in state.namespaces.items():
+        yield from _dead(name, namespace)
+        for page in namespace.listing.pages():
             yield from _page(page)
 
 
-def _spaces(state: State) -> Iterator[str]:
+def _namespaces(state: State) -> Iterator[str]:
     """The counters and listings of a namespace match its tables."""
-    for name, space in state.spaces.items():
-        tally = space.tally
-        counted = Counter(task.status for task in space.tasks.values())
+    for name, namespace in state.namespaces.items():
+        tally = namespace.tally
+        counted = Counter(task.status for task in namespace.tasks.values())
         for status, number in tally.by_status.items():
             if counted[status] != number:
                 yield f"{name}: {number} tasks counted as {status}, expected {counted[status]}"
-        ran = sum(sum(row.ran[1]) - row.failed_ever for row in space.durations.rows())
+        ran = sum(sum(row.ran[1]) - row.failed_ever for row in namespace.durations.rows())
         if ran > tally.completed_ever:
             yield f"{name}: {ran} completed runs counted by type, {tally.completed_ever} in total"
         there = tally.submitted_ever - tally.removed_ever
-        if there != len(space.tasks):
-            yield f"{name}: the counters say {there} tasks, the table has {len(space.tasks)}"
-        listed = [task.id for task in space.listing]
-        if listed != [task.id for task in sorted(space.tasks.values(), key=by_number)]:
+        if there != len(namespace.tasks):
+            yield f"{name}: the counters say {there} tasks, the table has {len(namespace.tasks)}"
+        listed = [task.id for task in namespace.listing]
+        if listed != [task.id for task in sorted(namespace.tasks.values(), key=by_number)]:
             yield f"{name}: the listing does not match the tasks, or is out of order"
-        for key, task in space.tasks.items():
+        for key, task in namespace.tasks.items():
             if key != task.id:
                 yield f"task {task.id} is stored under the key {key}"
 
@@ -59,16 +64,20 @@ def _memory(state: State) -> Iterator[str]:
         kind = task.kind
         if state.kinds.shared.get(kind.plain) is not kind:
             yield f"task {task.id} has a copy of its SharedKind instead of the shared record"
-        space = state.spaces[kind.namespace]
-        home = space.queues.by_name[kind.queue]
-        if (kind.space, kind.home, kind.level) != (space, home, home.level(kind.priority)):
+        namespace = state.namespaces[kind.namespace]
+        queue = namespace.queues.by_name[kind.queue]
+        if (kind.namespace_record, kind.queue_record, kind.level) != (
+            namespace,
+            queue,
+            queue.level(kind.priority),
+        ):
             yield f"the SharedKind of task {task.id} refers to the wrong namespace or queue"
-    moments = Counter(task.created for task in state.all_tasks())
+    stamps = Counter(task.created for task in state.all_tasks())
     for task in state.all_tasks():
-        if moments[task.created] != task.created.tasks:
+        if stamps[task.created] != task.created.tasks:
             yield (
                 f"task {task.id}: its log entry counts {task.created.tasks} tasks, "
-                f"expected {moments[task.created]}"
+                f"expected {stamps[task.created]}"
             )
 
 
@@ -135,7 +144,7 @@ def _due(state: State) -> Iterator[str]:
 
 def _timelines(state: State) -> Iterator[str]:
     """Each timeline is sorted and not too long, and its last entry has the task's status."""
-    for task in (task for space in state.spaces.values() for task in space.listing):
+    for task in (task for namespace in state.namespaces.values() for task in namespace.listing):
         if task.run is None:
             continue
         entries = list(event_history.entries(task.run.timeline))
@@ -144,8 +153,8 @@ def _timelines(state: State) -> Iterator[str]:
                 f"the timeline of task {task.id} has {len(entries)} entries, "
                 f"expected fewer than {event_history.ENTRIES_MAX}"
             )
-        places = [task.created.index, *(entry.index for entry in entries), state.now.index]
-        if places != sorted(places):
+        positions = [task.created.index, *(entry.index for entry in entries), state.now.index]
+        if positions != sorted(positions):
             yield f"the timeline of task {task.id} is not in order"
         if entries and entries[-1].status is not task.status:
             yield f"task {task.id} is {task.status}, but its timeline ends with {entries[-1].kind}"
@@ -154,8 +163,8 @@ def _timelines(state: State) -> Iterator[str]:
 def _overruns(state: State) -> Iterator[str]:
     """Queues know their overruns, and each overrun has a worker with a session."""
     overruns = list(state.flow.overruns.by_deadline)
-    for queue in (queue for space in state.spaces.values() for queue in space.queues):
-        own = [each for each in overruns if each.kind.home is queue]
+    for queue in (queue for namespace in state.namespaces.values() for queue in namespace.queues):
+        own = [each for each in overruns if each.kind.queue_record is queue]
         locked = {each.key: each.task_id for each in own if each.key is not None}
         retries = {each.task_id: None for each in own if each.holds_retry}
         if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
@@ -164,19 +173,19 @@ def _overruns(state: State) -> Iterator[str]:
         yield "a worker without a session has overruns"
 
 
-def _dead(namespace: str, space: Space) -> Iterator[str]:
+def _dead(name: str, namespace: Namespace) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
-    failed = [task for task in space.listing if task.status is TaskStatus.FAILED]
-    if list(space.dead) != sorted(failed, key=by_turn):
-        yield f"{namespace}: the dead letters do not match the failed tasks in order"
+    failed = [task for task in namespace.listing if task.status is TaskStatus.FAILED]
+    if list(namespace.dead) != sorted(failed, key=by_sort_key):
+        yield f"{name}: the dead letters do not match the failed tasks in order"
     pairs = Counter((task.kind.queue, task.kind.type) for task in failed)
     for (queue, type_), number in pairs.items():
-        counted = space.dead.count(queue=queue, type_=type_)
+        counted = namespace.dead.count(queue=queue, type_=type_)
         if counted != number:
             where = f"{queue}, {type_}"
-            yield f"{namespace}: {counted} dead letters counted for {where}; expected {number}"
-    if space.dead.count() != len(failed):
-        yield f"{namespace}: {space.dead.count()} dead letters counted, expected {len(failed)}"
+            yield f"{name}: {counted} dead letters counted for {where}; expected {number}"
+    if namespace.dead.count() != len(failed):
+        yield f"{name}: {namespace.dead.count()} dead letters counted, expected {len(failed)}"
 
 
 def _page(page: Page) -> Iterator[str]:

@@ -17,14 +17,14 @@ from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import (
+    ARRIVALS_PER_MS,
     LOST,
     PENDING,
-    PLACES_PER_MS,
     PROCESSING,
     Lease,
     TaskStatus,
+    arrival_of,
     due_key,
-    place_of,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
@@ -45,7 +45,7 @@ _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its c
 
 def grant(state: State, task: Task, worker: Worker) -> None:
     """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch."""
-    if task.kind.has_gates or task.kind.home.has_turns:
+    if task.kind.has_limiters or task.kind.queue_record.is_shared_fairly:
         usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
@@ -68,7 +68,7 @@ def grant(state: State, task: Task, worker: Worker) -> None:
     state.bytes_used += sizes.LEASE_BYTES
     worker.newest_token = token
     if worker.free_slots:
-        state.groups.seat(worker, worker.free_slots - 1)
+        state.groups.set_free_slots(worker, worker.free_slots - 1)
     state.happened("leased", task, worker.id, run.attempts + 1)
 
 
@@ -91,11 +91,11 @@ def take_back(state: State, task: Task) -> Worker:
     assert run is not None, "a running task must have a Run record"
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"
-    worker = task.kind.space.workers[run.worker_id]
+    worker = task.kind.namespace_record.workers[run.worker_id]
     del worker.leases[run.lease_token]
     if state.groups.suspects_of:
         state.groups.remove_suspect(worker, run.lease_token)
-    if task.kind.has_gates:
+    if task.kind.has_limiters:
         usage.give(state, task.kind)
     state.bytes_used -= sizes.LEASE_BYTES
     if run.timeout is not None:
@@ -104,11 +104,11 @@ def take_back(state: State, task: Task) -> Worker:
     if worker.is_reserved and run.is_suspect:
         state.groups.release(worker)
     if len(worker.leases) < worker.slots:
-        seat(state, worker)
+        update_free_slots(state, worker)
     return worker
 
 
-def seat(state: State, worker: Worker) -> None:
+def update_free_slots(state: State, worker: Worker) -> None:
     """Update the free slots of a worker whose leases or blocked slots have changed.
 
     For a long-polling worker (`is_standing` is false), a freed slot stays empty until the worker
@@ -117,7 +117,7 @@ def seat(state: State, worker: Worker) -> None:
     free_slots = free_slots_of(worker)
     if not worker.is_standing:
         free_slots = min(free_slots, worker.free_slots)
-    state.groups.seat(worker, free_slots)
+    state.groups.set_free_slots(worker, free_slots)
 
 
 def renew(state: State, worker: Worker) -> None:
@@ -128,10 +128,10 @@ def renew(state: State, worker: Worker) -> None:
     state.sessions.move_to_end(worker.number)
     if worker.is_silent:
         worker.is_silent = False
-        state.groups.seat_again(worker)
+        state.groups.make_available(worker)
 
 
-def doubt(state: State, worker: Worker, run: Run) -> None:
+def mark_if_silent(state: State, worker: Worker, run: Run) -> None:
     """Mark a worker as silent if it has sent nothing since *run* was leased.
 
     A silent worker gets no tasks until it sends something.
@@ -141,11 +141,13 @@ def doubt(state: State, worker: Worker, run: Run) -> None:
     assert run.leased_at_ms is not None, "a task that ran must have a lease start time"
     if worker.deadline_ms <= run.leased_at_ms + state.lease_ms:
         worker.is_silent = True
-        state.groups.seat(worker, worker.free_slots)
+        state.groups.set_free_slots(worker, worker.free_slots)
 
 
-def give_back(state: State, task: Task, *, why: str | None = None, turn: int | None = None) -> None:
-    """Requeue a running task at its old position, or at the position *turn* if that is given.
+def give_back(
+    state: State, task: Task, *, why: str | None = None, sort_key: int | None = None
+) -> None:
+    """Requeue a running task at its old position, or at *sort_key* if that is given.
 
     If cancellation was requested, the task is cancelled. *why* is the reason to record in the
     event. It is None if the worker released the task itself.
@@ -157,7 +159,7 @@ def give_back(state: State, task: Task, *, why: str | None = None, turn: int | N
         return
     run.worker_id = None
     run.started_at_ms = None
-    transitions.move(state, task, PENDING, turn)
+    transitions.move(state, task, PENDING, sort_key)
     state.happened("released", task, worker_id=worker.id, error=why)
 
 
@@ -174,7 +176,7 @@ def free_slots_of(worker: Worker) -> int:
 
 def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
-    tasks = state.spaces[worker.namespace].tasks
+    tasks = state.namespaces[worker.namespace].tasks
     return tuple([lease_of(tasks[task_id], token) for token, task_id in newer(worker, above)])
 
 
@@ -224,7 +226,7 @@ def lease_of(task: Task, token: int) -> Lease:
 def _waited_ms(task: Task, run: Run) -> int:
     """How long a task was pending before its lease."""
     assert run.leased_at_ms is not None, "a leased task must have a lease start time"
-    since_ms = place_of(task.turn, task.kind.priority) // PLACES_PER_MS
+    since_ms = arrival_of(task.sort_key, task.kind.priority) // ARRIVALS_PER_MS
     return max(0, run.leased_at_ms - since_ms)
 
 

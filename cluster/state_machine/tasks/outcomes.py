@@ -67,7 +67,7 @@ def fail_attempt(
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
     if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
-        task.kind.space.workers[worker_id].attempts_failed += 1
+        task.kind.namespace_record.workers[worker_id].attempts_failed += 1
     if not may_retry or run.attempts >= task.kind.policy.max_attempts:
         transitions.finish(
             state,
@@ -95,7 +95,7 @@ def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | Non
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
     suspects.forget_losses(run)
-    worker = None if worker_id is None else task.kind.space.workers[worker_id]
+    worker = None if worker_id is None else task.kind.namespace_record.workers[worker_id]
     run.unstarted_by += (0 if worker is None else worker.number,)
     state.bytes_used += sizes.UNSTARTED_BYTES
     times = len(run.unstarted_by)
@@ -166,7 +166,7 @@ def _of_results(command: CompleteBatch) -> Scope:
 )
 def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     """Accept each result that `complete` would accept."""
-    tasks = state.space(command.namespace).tasks
+    tasks = state.namespace(command.namespace).tasks
     content_type = command.content_type
     refused = []
     for task_id, token, result in command.results:
@@ -191,7 +191,7 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
-    task.kind.space.tally.completed_ever += 1
+    task.kind.namespace_record.tally.completed_ever += 1
     transitions.finish(state, task, COMPLETED, worker_id, run.attempts + 1)
 
 
@@ -316,4 +316,4 @@ def _hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that sent the progress."""
     if state.machine_version >= leases.WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
-        leases.renew(state, task.kind.space.workers[run.worker_id])
+        leases.renew(state, task.kind.namespace_record.workers[run.worker_id])

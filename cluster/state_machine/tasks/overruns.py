@@ -36,7 +36,7 @@ def begin(state: State, task: Task, run: Run) -> None:
     overrun = Overrun(
         kind=kind,
         token=run.lease_token,
-        worker=kind.space.workers[run.worker_id].number,
+        worker=kind.namespace_record.workers[run.worker_id].number,
         task_id=task.id,
         key=key_of(task),
         holds_retry=_forbids_overlap(state, kind),
@@ -51,11 +51,11 @@ def enter(state: State, overrun: Overrun) -> None:
     """Add an overrun, and take what it holds."""
     kind = overrun.kind
     state.flow.overruns.add(overrun)
-    kind.home.overruns += 1
+    kind.queue_record.overruns += 1
     if overrun.key is not None:
-        kind.home.overrun_keys[overrun.key] = overrun.task_id
+        kind.queue_record.overrun_keys[overrun.key] = overrun.task_id
     if overrun.holds_retry:
-        kind.home.overrun_tasks[overrun.task_id] = None
+        kind.queue_record.overrun_tasks[overrun.task_id] = None
     _tell_parts(state, kind, 1)
     usage.count(state, kind)
 
@@ -103,21 +103,21 @@ def end_due(state: State) -> bool:
 
 
 def _end(state: State, overrun: Overrun) -> None:
-    kind, home = overrun.kind, overrun.kind.home
+    kind, queue = overrun.kind, overrun.kind.queue_record
     state.bytes_used -= sizes.OVERRUN_BYTES
     state.flow.overruns.remove(overrun)
     usage.give(state, kind)
     _tell_parts(state, kind, -1)
     if overrun.key is not None:
-        del home.overrun_keys[overrun.key]
-        line = home.keys.get(overrun.key)
+        del queue.overrun_keys[overrun.key]
+        line = queue.keys.get(overrun.key)
         _let_start(state, None if line is None else line.owner)
     if overrun.holds_retry:
-        del home.overrun_tasks[overrun.task_id]
-        task = kind.space.tasks.get(overrun.task_id)
-        _let_start(state, task if task is not None and task.kind.home is home else None)
-    home.overruns -= 1
-    kind.space.queues.close_if_idle(home)
+        del queue.overrun_tasks[overrun.task_id]
+        task = kind.namespace_record.tasks.get(overrun.task_id)
+        _let_start(state, task if task is not None and task.kind.queue_record is queue else None)
+    queue.overruns -= 1
+    kind.namespace_record.queues.close_if_idle(queue)
 
 
 def _let_start(state: State, task: Task | None) -> None:

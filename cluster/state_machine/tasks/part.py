@@ -24,9 +24,16 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records import keys, sizes
-from quorate.cluster.state_machine.records.namespaces import Space
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
-from quorate.cluster.state_machine.records.tasks import Kinds, Moment, Run, SharedKind, Task, key_of
+from quorate.cluster.state_machine.records.tasks import (
+    EntryStamp,
+    Kinds,
+    Run,
+    SharedKind,
+    Task,
+    key_of,
+)
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, leases, overruns, transitions
 from quorate.cluster.state_machine.tasks.invariants import check
@@ -48,9 +55,9 @@ _RUNS = Layout(
 _OVERRUNS = Layout(Overrun, last={})
 
 
-def _dump_tasks(state: State, space: Space) -> Contents:
+def _dump_tasks(state: State, namespace: Namespace) -> Contents:
     """The task columns, the indexes of the tasks that have a run, and the run columns."""
-    for tasks in batches(space.listing, _task_bytes):
+    for tasks in batches(namespace.listing, _task_bytes):
         columns = _TASKS.columns(
             state, tasks, kind=_values_of_kind, extras=values_of_extras, created=attrgetter("plain")
         )
@@ -84,16 +91,16 @@ def _load_tasks(
         len(columns[0]),  # Ids are unique, so their column is never collapsed into one value.
         kind=partial(_kind, state),
         extras=_extras,
-        created=partial(loading.notes(_Moments).find, state),
+        created=partial(loading.notes(_Stamps).find, state),
         status=TaskStatus,
     )
     tasks = list(records)
     for at, run in zip(started, _RUNS.records(loading, run_columns, len(started)), strict=True):
         run.timeline = event_history.loaded(run.timeline, loading.intern)
         tasks[at].run = run
-    loading.space.listing.extend(tasks)
+    loading.namespace_record.listing.extend(tasks)
     for task in tasks:
-        _put_in(state, loading.space, task)
+        _put_in(state, loading.namespace_record, task)
 
 
 def _kind(state: State, values: Row) -> SharedKind:
@@ -105,32 +112,32 @@ def _extras(values: tuple[Any, ...] | None) -> Extras | None:
     return None if values is None else Extras.of_plain(values)
 
 
-class _Moments:
-    """Finds the `Moment` that all tasks submitted in the same log entry share."""
+class _Stamps:
+    """Finds the `EntryStamp` that all tasks submitted in the same log entry share."""
 
     def __init__(self) -> None:
-        self._newest = Moment(0, 0, 0, 0)  # These tasks are adjacent in a snapshot.
+        self._newest = EntryStamp(0, 0, 0, 0)  # These tasks are adjacent in a snapshot.
 
-    def find(self, state: State, values: tuple[int, ...]) -> Moment:
+    def find(self, state: State, values: tuple[int, ...]) -> EntryStamp:
         if state.now.plain == values:
             return state.now
         if self._newest.plain != values:
-            self._newest = Moment(*values)
+            self._newest = EntryStamp(*values)
         return self._newest
 
 
-def _put_in(state: State, space: Space, task: Task) -> None:
-    space.tasks[task.id] = task
+def _put_in(state: State, namespace: Namespace, task: Task) -> None:
+    namespace.tasks[task.id] = task
     task.kind.tasks += 1
     task.created.tasks += 1
-    space.tally.by_status[task.status] += 1
-    home = task.kind.home
-    home.size += 1
-    home.by_status[task.status] += 1
+    namespace.tally.by_status[task.status] += 1
+    queue = task.kind.queue_record
+    queue.size += 1
+    queue.by_status[task.status] += 1
     transitions.set_timer(state, task)
     key = key_of(task)
     if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
-        keys.load(home, task, key)
+        keys.load(queue, task, key)
     transitions.enter(state, task)
     timeout_ms = task.kind.policy.timeout_ms
     if task.status is TaskStatus.PROCESSING:
@@ -142,33 +149,35 @@ def _put_in(state: State, space: Space, task: Task) -> None:
 
 
 def _loaded(loading: Loading) -> None:
-    for name, space in loading.state.spaces.items():
-        there = space.tally.submitted_ever - space.tally.removed_ever
-        if len(space.tasks) != there:
-            raise ValueError(f"namespace {name} has {len(space.tasks)} tasks, expected {there}")
+    for name, namespace in loading.state.namespaces.items():
+        there = namespace.tally.submitted_ever - namespace.tally.removed_ever
+        if len(namespace.tasks) != there:
+            raise ValueError(f"namespace {name} has {len(namespace.tasks)} tasks, expected {there}")
 
 
-def _dump_overruns(state: State, space: Space) -> Contents:
-    own = [each for each in state.flow.overruns.by_deadline if each.kind.space is space]
+def _dump_overruns(state: State, namespace: Namespace) -> Contents:
+    own = [
+        each for each in state.flow.overruns.by_deadline if each.kind.namespace_record is namespace
+    ]
     return batches(_OVERRUNS.rows(state, own, kind=_values_of_kind))
 
 
 def _load_overruns(loading: Loading, *rows: Row) -> None:
     """Load overruns, before the tasks that they hold back."""
-    space = loading.space
+    namespace = loading.namespace_record
     for values, *rest in rows:
         plain = Kind.of_plain(values)
         # The record is not shared, because no task of this kind need exist any more.
-        kind = SharedKind(plain, space, space.queues.open(plain.queue))
+        kind = SharedKind(plain, namespace, namespace.queues.open(plain.queue))
         overruns.enter(loading.state, Overrun(kind, *rest))
 
 
-def _dump_durations(_state: State, space: Space) -> Contents:
-    return batches(space.durations.rows())
+def _dump_durations(_state: State, namespace: Namespace) -> Contents:
+    return batches(namespace.durations.rows())
 
 
 def _load_durations(loading: Loading, *rows: Row) -> None:
-    loading.space.durations.load(*rows)
+    loading.namespace_record.durations.load(*rows)
 
 
 def _free(state: State) -> Iterator[None]:
@@ -177,8 +186,8 @@ def _free(state: State) -> Iterator[None]:
     for kind in state.kinds.shared.values():
         yield from kind.level.drain()
     state.kinds = Kinds()
-    for space in state.spaces.values():
-        for queue in space.queues:
+    for namespace in state.namespaces.values():
+        for queue in namespace.queues:
             while queue.keys:
                 for _ in range(min(KEYS_A_STEP, len(queue.keys))):
                     queue.keys.popitem()
@@ -186,7 +195,7 @@ def _free(state: State) -> Iterator[None]:
         # `listing` comes last, so that it holds the last reference to each task. It has the tasks
         # in the order in which they were allocated. Freeing them in that order returns memory
         # gradually instead of all at the end.
-        for tasks in (space.dead, space.rested, space.tasks, space.listing):
+        for tasks in (namespace.dead, namespace.ended, namespace.tasks, namespace.listing):
             yield from tasks.drain()
 
 
@@ -195,7 +204,7 @@ def _bytes_used(state: State) -> int:
     return (
         sum(map(sizes.task_bytes, tasks))
         + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
-        + sizes.MOMENT_BYTES * len(dict.fromkeys(task.created for task in tasks))
+        + sizes.STAMP_BYTES * len(dict.fromkeys(task.created for task in tasks))
         + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
     )
 

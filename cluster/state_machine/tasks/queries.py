@@ -46,7 +46,7 @@ class GetCounts(Query[Counts]):
 @answers(GetCounts, scope=no_queue, hides=Hides.COUNTS)
 def count(state: State, query: GetCounts) -> Counts:
     """The namespace's counters."""
-    tally = state.space(query.namespace).tally
+    tally = state.namespace(query.namespace).tally
     groups = state.groups.by_profile.items()
     return Counts(
         by_status=tuple(tally.by_status.items()),
@@ -69,7 +69,7 @@ class ListDurations(Query[tuple[DurationsRow, ...]]):
 @answers(ListDurations, scope=all_queues, hides=Hides.NOTHING)
 def list_durations(state: State, query: ListDurations) -> tuple[DurationsRow, ...]:
     """The wait and run times of each task type, in the order in which the types first ran."""
-    return tuple(state.space(query.namespace).durations.rows())
+    return tuple(state.namespace(query.namespace).durations.rows())
 
 
 class TaskTimeline(NamedTuple):

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records import idempotency, sizes
 from quorate.cluster.state_machine.records.idempotency import Keys, Remembered
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.unique_tasks import (
-    Submission,
+    RecentSubmission,
     UniqueKey,
     UniqueTasks,
     scope_of,
@@ -114,7 +114,7 @@ def _dump_submissions(state: State) -> Contents:
 
 def _load_submissions(loading: Loading, *rows: Row) -> None:
     for row in rows:
-        loading.state.unique_tasks.remember(Submission(*row))
+        loading.state.unique_tasks.remember(RecentSubmission(*row))
 
 
 def _free_unique(state: State) -> Iterator[None]:
@@ -125,15 +125,15 @@ def _free_unique(state: State) -> Iterator[None]:
 def _check_unique(state: State) -> Iterator[str]:
     """The index of unfinished unique tasks matches the task table."""
     expected: defaultdict[UniqueKey, dict[str, dict[str, Task]]] = defaultdict(dict)
-    for space in state.spaces.values():
-        for task in space.tasks.values():
+    for namespace in state.namespaces.values():
+        for task in namespace.tasks.values():
             unique = None if task.extras is None else task.extras.unique
             if unique is not None and not task.status.is_final:
                 by_scope = expected[unique_key(task.kind, unique)]
                 by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
     if state.unique_tasks.unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
-    recent: defaultdict[UniqueKey, dict[str | None, Submission]] = defaultdict(dict)
+    recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)
     for each in state.unique_tasks:
         recent[each.key][each.scope] = each
     if recent != state.unique_tasks.recent:

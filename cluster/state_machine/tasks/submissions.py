@@ -138,8 +138,8 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
     for new in tasks:
         if namespace is None or new.kind.namespace != namespace:
             namespace = new.kind.namespace
-            space = state.space(namespace)
-            has_settings = has_settings or bool(space.queues.with_settings)
+            namespace_record = state.namespace(namespace)
+            has_settings = has_settings or bool(namespace_record.queues.with_settings)
         if new.idempotency is not None:
             body = _earlier_body(state, namespace, new.idempotency, bodies, visible)
             if body == new.idempotency.body:
@@ -148,7 +148,7 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
             if body is not None:
                 return _key_conflict(new.idempotency.key)
         key = (namespace, new.id)
-        known = space.tasks.get(new.id) or by_id.get(key)
+        known = namespace_record.tasks.get(new.id) or by_id.get(key)
         if known is None and _has_equal(state, new, unique, visible):
             are_new.append(False)
             continue
@@ -210,7 +210,7 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
     """Return a refusal if *tasks* would make a queue exceed its `max_length`."""
     added: dict[Queue, int] = {}  # How many tasks each queue would get.
     for new in tasks:
-        queue = state.space(new.kind.namespace).queues.by_name.get(new.kind.queue)
+        queue = state.namespace(new.kind.namespace).queues.by_name.get(new.kind.queue)
         if queue is not None:
             added[queue] = added.get(queue, 0) + 1
     for queue, count in added.items():
@@ -320,7 +320,7 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
         tasks.append(task)
         if task.status is PENDING:
             waiting.append(task)
-    kind.space.listing.extend(tasks)
+    kind.namespace_record.listing.extend(tasks)
     kind.submitted(len(waiting), len(tasks) - len(waiting))
     if waiting:
         kind.level.extend(waiting)
@@ -334,9 +334,9 @@ def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
     ready = []
     for task in tasks:
         key = None if task.extras is None else task.extras.key
-        if key is None or keys.claim(kind.home, task, key):
+        if key is None or keys.claim(kind.queue_record, task, key):
             ready.append(task)
-    if kind.home.overruns:
+    if kind.queue_record.overruns:
         ready = [task for task in ready if not keys.is_held_back(task)]
     if ready:
         state.groups.wait(kind, ready, state.ready)
@@ -365,7 +365,7 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
     if is_early:
         task.status = SCHEDULED
     else:
-        task.turn = transitions.next_turn(state, kind.priority)
+        task.sort_key = transitions.next_sort_key(state, kind.priority)
     ttl_ms = kind.policy.ttl_ms
     if is_dated:
         task.is_dated = True
@@ -376,7 +376,7 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
         task.expires_at_ms = max(now.wall_ms, begins_ms) + ttl_ms
     if is_early or ttl_ms is not None:
         transitions.set_timer(state, task)
-    kind.space.tasks[task_id] = task
+    kind.namespace_record.tasks[task_id] = task
     state.task_opened(task)
     unique = None if extras is None else extras.unique
     if unique is not None and unique.among is UniqueAmong.RECENT:

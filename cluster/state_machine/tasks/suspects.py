@@ -27,7 +27,7 @@ from quorate.cluster.state_machine.model import (
     PENDING,
     SLOTS_MAX,
     TaskStatus,
-    by_turn,
+    by_sort_key,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workers import Worker
@@ -49,7 +49,7 @@ def is_on_trial(run: Run) -> bool:
 
 def charge(state: State, worker: Worker) -> None:
     """Count the loss of a worker against its tasks."""
-    table = state.spaces[worker.namespace].tasks
+    table = state.namespaces[worker.namespace].tasks
     tasks = [table[task_id] for task_id in worker.leases.values()]
     runs = [transitions.run_of(state, task) for task in tasks]
     running = runs[: worker.slots]  # The others were prefetched.
@@ -79,9 +79,9 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         run.suspects_max = 0
         return
     # A task on trial is queued behind the other trials, so that they take turns.
-    turn = transitions.next_turn(state, task.kind.priority) if is_on_trial(run) else None
+    sort_key = transitions.next_sort_key(state, task.kind.priority) if is_on_trial(run) else None
     token = run.lease_token
-    leases.give_back(state, task, why="worker lost", turn=turn)
+    leases.give_back(state, task, why="worker lost", sort_key=sort_key)
     if task.status is PENDING:
         run.late_token = token
         transitions.set_error(state, run, _why_it_runs_again(run))
@@ -101,7 +101,7 @@ def acquit(state: State, task: Task, run: Run) -> None:
     if run.is_suspect:
         run.is_suspect = False
         assert run.worker_id is not None, "a running task must have a worker"
-        state.groups.release(task.kind.space.workers[run.worker_id])
+        state.groups.release(task.kind.namespace_record.workers[run.worker_id])
 
 
 def adopt(state: State) -> None:
@@ -113,7 +113,7 @@ def adopt(state: State) -> None:
     for worker in state.groups.reserved.values():
         worker.reserved_at_ms = state.now.cluster_ms
     waiting = [task for sub_queue in state.ready.suspects for task in sub_queue.tasks]
-    waiting.sort(key=by_turn)
+    waiting.sort(key=by_sort_key)
     for task in waiting:
         run = transitions.run_of(state, task)
         run.losses = max(1, run.killed)

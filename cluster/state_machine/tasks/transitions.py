@@ -6,20 +6,20 @@ task, the dead letters, and the task's timer.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.events import ERROR_TOLD_MAX
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
+    ARRIVAL_STEP,
+    ARRIVALS_PER_MS,
     FAILED,
     FINAL,
     PENDING,
-    PLACE_STEP,
-    PLACES_PER_MS,
     PROCESSING,
     RETRYING,
     SCHEDULED,
     TaskStatus,
     due_key,
-    turn_of,
+    sort_key_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, key_of
@@ -36,12 +36,12 @@ def run_of(state: State, task: Task) -> Run:
     return run
 
 
-def move(state: State, task: Task, status: TaskStatus, turn: int | None = None) -> None:
+def move(state: State, task: Task, status: TaskStatus, sort_key: int | None = None) -> None:
     """Change *task*'s status and everything derived from it.
 
     The caller must first set the fields that the new status needs.
 
-    *turn* is the task's new sort key; None keeps the old one. `task.run` must not be None.
+    *sort_key* is the task's new sort key; None keeps the old one. `task.run` must not be None.
     """
     run = task.run
     assert run is not None, "a task that changes its status must have a Run record"
@@ -49,12 +49,12 @@ def move(state: State, task: Task, status: TaskStatus, turn: int | None = None) 
     kind = task.kind
     if before is not PROCESSING:
         _leave(state, task)
-    if turn is not None:
-        task.turn = turn
+    if sort_key is not None:
+        task.sort_key = sort_key
     task.status = status
     run.late_token = None
     kind.moved(before, status)
-    kind.space.listing.moved(task, before)
+    kind.namespace_record.listing.moved(task, before)
     set_timer(state, task)
     if status is not PROCESSING:
         enter(state, task)
@@ -67,12 +67,12 @@ def enter(state: State, task: Task) -> None:
         kind = task.kind
         kind.level.add(task)
         key = key_of(task)
-        if key is None or keys.claim(kind.home, task, key):
+        if key is None or keys.claim(kind.queue_record, task, key):
             show(state, task)
     elif status is FAILED:
-        task.kind.space.dead.add(task)
+        task.kind.namespace_record.dead.add(task)
     elif status in FINAL:
-        task.kind.space.rested.add(task)
+        task.kind.namespace_record.ended.add(task)
 
 
 def show(state: State, task: Task) -> None:
@@ -90,7 +90,7 @@ def release_key(state: State, task: Task) -> None:
     """Unlock the ordering key of an ended task, and pass the lock to the next waiting task."""
     key = key_of(task)
     assert key is not None, "only a task with a key can release one"
-    following = keys.release(task.kind.home, task, key)
+    following = keys.release(task.kind.queue_record, task, key)
     if following is not None:
         show(state, following)
 
@@ -106,13 +106,13 @@ def _leave(state: State, task: Task) -> None:
         kind.level.remove(task)
         key = key_of(task)
         if key is not None and not task.has_key:
-            keys.withdraw(kind.home, task, key)
+            keys.withdraw(kind.queue_record, task, key)
         elif not keys.is_held_back(task):
             state.ready.remove(task)
     elif status is FAILED:
-        task.kind.space.dead.remove(task)
+        task.kind.namespace_record.dead.remove(task)
     elif status in FINAL:
-        task.kind.space.rested.remove(task)
+        task.kind.namespace_record.ended.remove(task)
 
 
 def set_timer(state: State, task: Task) -> None:
@@ -173,22 +173,22 @@ def is_expired(state: State, task: Task) -> bool:
     return task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms
 
 
-def next_turn(state: State, priority: int = 0) -> int:
+def next_sort_key(state: State, priority: int = 0) -> int:
     """A new sort key that puts a task behind all earlier tasks of the same priority."""
-    place = state.newest_place + PLACE_STEP
-    # `place` also encodes the arrival time, so it must not fall behind cluster time.
-    earliest = state.now.cluster_ms * PLACES_PER_MS
-    if place < earliest:
-        place = earliest
-    state.newest_place = place
-    return turn_of(place, priority) if priority else place
+    arrival = state.newest_arrival + ARRIVAL_STEP
+    # `arrival` also encodes the arrival time, so it must not fall behind cluster time.
+    earliest = state.now.cluster_ms * ARRIVALS_PER_MS
+    if arrival < earliest:
+        arrival = earliest
+    state.newest_arrival = arrival
+    return sort_key_of(arrival, priority) if priority else arrival
 
 
 def make_ready(state: State, task: Task) -> None:
     """Make *task* pending, behind all tasks of its priority that are pending already."""
     # `move` needs a `Run` record, and `run_of` creates one if the task has none.
     run_of(state, task).retry_at_ms = None
-    move(state, task, PENDING, turn=next_turn(state, task.kind.priority))
+    move(state, task, PENDING, sort_key=next_sort_key(state, task.kind.priority))
     state.happened("ready", task)
 
 
@@ -210,7 +210,7 @@ def finish(
     if error is not None:
         set_error(state, run, error)
     state.bytes_used += sizes.ENDED_BYTES
-    move(state, task, status, next_turn(state))
+    move(state, task, status, next_sort_key(state))
     run.is_suspect = False
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
@@ -222,7 +222,7 @@ def finish(
 def set_error(state: State, run: Run, error: str | None) -> None:
     """Set the error of the newest run. If the memory limit is reached, the error is shortened."""
     if error is not None and not quota.is_left(state, sizes.text_bytes(error)):
-        error = error[:ERROR_TOLD_MAX]
+        error = error[:EVENT_ERROR_MAX]
     state.bytes_used += sizes.text_bytes(error) - sizes.text_bytes(run.error)
     run.error = error
 
@@ -245,18 +245,18 @@ def remove(state: State, task: Task, *, why: str | None = None) -> None:
 
 
 def _remove(state: State, task: Task, why: str | None) -> None:
-    space = task.kind.space
-    queue = task.kind.home
+    namespace = task.kind.namespace_record
+    queue = task.kind.queue_record
     _leave(state, task)
     drop_timer(state, task)
-    space.listing.remove(task)
-    del space.tasks[task.id]
+    namespace.listing.remove(task)
+    del namespace.tasks[task.id]
     if not task.status.is_final:
         state.task_ended(task)
     if task.has_key:
         release_key(state, task)
-    space.tally.removed(task.status)
+    namespace.tally.removed(task.status)
     queue.removed(task.status)
-    space.queues.close_if_idle(queue)
+    namespace.queues.close_if_idle(queue)
     quota.count_out(state, task)
     state.happened("removed", task, error=why)

@@ -19,7 +19,7 @@ NUMBERS = (
     "set_backs",
     "memory_bytes_max",
     "newest_number",
-    "newest_place",
+    "newest_arrival",
     "newest_token",
     "bytes_used",
     "bytes_ended",
@@ -54,11 +54,11 @@ def content_of(machine):
     """The content of all records as text, so that a comparison includes types and order."""
     state = machine.state
     lines = [f"{name}: {getattr(state, name)!r}" for name in NUMBERS]
-    for name, space in state.spaces.items():
-        lines.append(f"namespace {name}: {values_of(space.tally)}")
-        lines += [repr(task) for task in space.listing]
-        lines += [f"{queue.name}: {queue.is_paused}" for queue in space.queues]
-        lines += [f"{key}: {worker!r}" for key, worker in space.workers.items()]
+    for name, namespace in state.namespaces.items():
+        lines.append(f"namespace {name}: {values_of(namespace.tally)}")
+        lines += [repr(task) for task in namespace.listing]
+        lines += [f"{queue.name}: {queue.is_paused}" for queue in namespace.queues]
+        lines += [f"{key}: {worker!r}" for key, worker in namespace.workers.items()]
     lines.append(f"suspended: {sorted(machine.worker_nodes.items())}")
     lines += [f"ring: after {state.ring.dropped}", *map(str, state.ring)]
     lines += [repr(record) for record in (*state.of(Operations), *state.keys)]

@@ -62,7 +62,7 @@ class KnownTask:
         return self.is_suspect and not self.suspects_max
 
     @property
-    def turn(self) -> tuple[int, int]:
+    def sort_key(self) -> tuple[int, int]:
         """One priority level is worth five minutes of waiting."""
         priority = self.kind.priority
         return self.came - priority * AGEING_MS * MOMENTS, -priority

@@ -149,7 +149,7 @@ class Rules(Suspects):
         """The pending, unpaused tasks that may have crashed a worker, in scheduling order."""
         waiting = [task for task in self.tasks.values() if task.status == "pending"]
         waiting = [task for task in waiting if task.kind.queue not in self.paused]
-        return sorted((task for task in waiting if task.is_suspect), key=lambda task: task.turn)
+        return sorted((task for task in waiting if task.is_suspect), key=lambda task: task.sort_key)
 
     def serving(self, task):
         active = [worker for worker in self.workers.values() if worker.status == "active"]
@@ -247,7 +247,7 @@ class Rules(Suspects):
 
     def next_pair(self):
         pending = [task for task in self.tasks.values() if task.status == "pending"]
-        for task in sorted(pending, key=lambda task: task.turn):
+        for task in sorted(pending, key=lambda task: task.sort_key):
             if task.kind.queue in self.paused or task.is_suspect:
                 continue
             free = [worker for worker in self.workers.values() if self.may_take(worker, task)]
@@ -267,7 +267,7 @@ class Rules(Suspects):
         slots = min(worker.slots - worker.blocked, worker.asked)
         if not pending or not slots or worker.is_reserved or worker.is_silent:
             return False
-        task = min(pending, key=lambda task: task.turn)
+        task = min(pending, key=lambda task: task.sort_key)
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
         if expires or task.late or task.unstarted_by or task.kind.policy.timeout_ms is not None:
             return False

@@ -75,7 +75,7 @@ class Suspects(Known):
     def suspect_before(self, task, worker):
         """The suspect that takes the slot which *task* would get."""
         for suspect in self.least_suspected_first():
-            is_due = suspect.turn < task.turn and not self.is_expired(suspect)
+            is_due = suspect.sort_key < task.sort_key and not self.is_expired(suspect)
             if is_due and worker in self.serving(suspect) and may_join(suspect, worker):
                 return suspect
         return None

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.event_queries import (
     EventSpan,
     GetEventSpan,
 )
-from quorate.cluster.state_machine.events import ERROR_TOLD_MAX, Event, Position
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event, Position
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def entry(index, count=1, error=None):
     return [Event(index, offset, 1, 0, "failed", error=error) for offset in range(count)]
 
 
-def places(events):
+def task_lists(events):
     return [tuple(event.position) for event in events]
 
 
@@ -55,7 +55,7 @@ def test_only_the_newest_are_kept():
     kept.extend(entry(1, 3))
     kept.extend(entry(2, 3))
 
-    assert places(kept) == [(1, 2), (2, 0), (2, 1), (2, 2)]
+    assert task_lists(kept) == [(1, 2), (2, 0), (2, 1), (2, 2)]
     assert (kept.dropped, kept.newest) == ((1, 1), (2, 2))
 
 
@@ -64,7 +64,7 @@ def test_of_an_entry_that_is_too_large_its_last_events_are_kept():
     kept = Ring()
     kept.extend(entry(1, 9))
 
-    assert places(kept) == [(1, 5), (1, 6), (1, 7), (1, 8)]
+    assert task_lists(kept) == [(1, 5), (1, 6), (1, 7), (1, 8)]
 
 
 @pytest.mark.usefixtures("room_for_four")
@@ -90,7 +90,7 @@ def test_large_errors_leave_room_for_fewer(monkeypatch):
 
     kept.extend(entry(3, error="ß" * (event_history.EVENT_BYTES // 4)))
 
-    assert places(kept) == [(2, 0), (3, 0)]
+    assert task_lists(kept) == [(2, 0), (3, 0)]
     assert kept.bytes_used == 4 * event_history.EVENT_BYTES
 
 
@@ -99,7 +99,7 @@ def test_an_event_tells_the_beginning_of_a_long_error(driver):
     driver.submit("a", max_attempts=1)
     driver.fail("a", error="x" * 10_000)
 
-    assert driver.events[0].error == "x" * ERROR_TOLD_MAX
+    assert driver.events[0].error == "x" * EVENT_ERROR_MAX
     assert driver.task("a").error == "x" * 10_000
 
 
@@ -108,12 +108,12 @@ def test_paging_shows_each_event_once(counts, index, offset):
     kept = Ring()
     for number, count in enumerate(counts, start=1):
         kept.extend(entry(number, count))
-    expected = [place for place in places(kept) if place > (index, offset)]
+    expected = [place for place in task_lists(kept) if place > (index, offset)]
 
     shown = []
     at = Position(index, offset)
     while page := kept.after(at, 3):
-        shown += places(page)
+        shown += task_lists(page)
         at = page[-1].position
 
     assert shown == expected

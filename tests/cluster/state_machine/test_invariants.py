@@ -7,10 +7,10 @@ import pytest
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
-from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_turn, turn_of
+from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_sort_key, sort_key_of
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
 from quorate.cluster.state_machine.records.tasks import Run, SharedKind
-from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, WorkerNode
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Offer
@@ -39,24 +39,24 @@ def state(driver):
 
 
 def task(state, task_id):
-    return state.spaces["default"].tasks[task_id]
+    return state.namespaces["default"].tasks[task_id]
 
 
 def worker(state, worker_id="w"):
-    return state.spaces["default"].workers[worker_id]
+    return state.namespaces["default"].workers[worker_id]
 
 
 def give_run(state, **fields):
     task(state, "waits").run = Run(**fields)
 
 
-def seated(number):
+def available(number):
     words = ("", "", "", (), (), (), 0, "", WorkerStatus.ACTIVE)
-    return Worker(*words, 0, 0, 0, {}, number=number, seat=(0, 0, number))
+    return Worker(*words, 0, 0, 0, {}, number=number, load_key=(0, 0, number))
 
 
 def copied(kind):
-    other = SharedKind(kind.plain, kind.space, kind.home)
+    other = SharedKind(kind.plain, kind.namespace_record, kind.queue_record)
     other.tasks = kind.tasks
     return other
 
@@ -71,7 +71,7 @@ def group(state):
 
 
 def page(state):
-    (only,) = state.spaces["default"].listing.pages()
+    (only,) = state.namespaces["default"].listing.pages()
     return only
 
 
@@ -86,12 +86,12 @@ def run_a_suspect_beside_another(state):
 
 
 def keep_a_suspect_waiting(state):
-    partition, home = sub_queue(state).partition, sub_queue(state).home
-    suspects = partition.suspects["t", None, (), 0] = SubQueue(partition, "t", home)
+    partition, queue = sub_queue(state).partition, sub_queue(state).queue
+    suspects = partition.suspects["t", None, (), 0] = SubQueue(partition, "t", queue)
     suspects.tasks.add(task(state, "waits"))
     state.ready.suspects[suspects] = None
     worker(state).leases.clear()
-    state.groups.seat(worker(state), 1)
+    state.groups.set_free_slots(worker(state), 1)
 
 
 FAULTS = {
@@ -101,7 +101,7 @@ FAULTS = {
         task(s, "waits"), "kind", copied(task(s, "waits").kind)
     ),
     "the SharedKind of task waits refers to the wrong namespace": lambda s: setattr(
-        task(s, "waits").kind, "level", Ordered(by_turn)
+        task(s, "waits").kind, "level", Ordered(by_sort_key)
     ),
     "its log entry counts 9 tasks": lambda s: setattr(task(s, "waits").created, "tasks", 9),
     "the timeline of task runs has 64 entries": lambda s: setattr(
@@ -115,22 +115,22 @@ FAULTS = {
     "the events are wrongly counted as 7 bytes": lambda s: setattr(s.ring, "bytes_used", 7),
     "the events are not in order": lambda s: setattr(s.ring, "dropped", s.ring.newest),
     "the newest entry 10": lambda s: setattr(s.now, "index", 10),
-    "1 completed runs counted by type, 0 in total": lambda s: s.spaces["default"].durations.load(
-        ("t", 0, (0, ()), (5, (1,)))
-    ),
-    "0 tasks counted as failed, expected 1": lambda s: s.spaces["default"].tally.by_status.update(
-        {TaskStatus.FAILED: 0}
-    ),
+    "1 completed runs counted by type, 0 in total": lambda s: s.namespaces[
+        "default"
+    ].durations.load(("t", 0, (0, ()), (5, (1,)))),
+    "0 tasks counted as failed, expected 1": lambda s: s.namespaces[
+        "default"
+    ].tally.by_status.update({TaskStatus.FAILED: 0}),
     "the counters say 7 tasks, the table has 6": lambda s: setattr(
-        s.spaces["default"].tally, "submitted_ever", 7
+        s.namespaces["default"].tally, "submitted_ever", 7
     ),
     "7 workers counted as active, expected 1": lambda s: setattr(
-        s.spaces["default"].tally, "workers_active", 7
+        s.namespaces["default"].tally, "workers_active", 7
     ),
-    "the worker list does not match the workers": lambda s: s.spaces["default"].roster.remove(
+    "the worker list does not match the workers": lambda s: s.namespaces["default"].roster.remove(
         worker(s)
     ),
-    "the listing does not match the tasks": lambda s: s.spaces["default"].listing.remove(
+    "the listing does not match the tasks": lambda s: s.namespaces["default"].listing.remove(
         task(s, "waits")
     ),
     "wrong number of blocked slots": lambda s: setattr(group(s), "blocked_slots", 7),
@@ -138,7 +138,7 @@ FAULTS = {
     "page 0 of the listing has wrong": lambda s: page(s).queues.update(default=1),
     "page 0 of the listing has": lambda s: page(s).statuses.clear(),
     "page 7 of the listing has a task of another": lambda s: setattr(page(s), "number", 7),
-    "is stored under the key other": lambda s: s.spaces["default"].tasks.__setitem__(
+    "is stored under the key other": lambda s: s.namespaces["default"].tasks.__setitem__(
         "other", task(s, "waits")
     ),
     "waits is pending, but its end time is 1": lambda s: give_run(s, finished_at_ms=1),
@@ -170,15 +170,17 @@ FAULTS = {
         QueuePartition(("default", "y", ()), is_paused=False)
     ),
     "waits is in 0 sub-queues": lambda s: sub_queue(s).tasks.remove(sub_queue(s).tasks.first),
-    "waits has arrival number 99, ": lambda s: setattr(task(s, "waits"), "turn", turn_of(99, 4)),
+    "waits has arrival number 99, ": lambda s: setattr(
+        task(s, "waits"), "sort_key", sort_key_of(99, 4)
+    ),
     "two pending tasks have the same sort key": lambda s: setattr(
-        task(s, "waits"), "turn", task(s, "unserved").turn
+        task(s, "waits"), "sort_key", task(s, "unserved").sort_key
     ),
     "its heads list does not match its sub-queues": lambda s: sub_queue(s).partition.heads.remove(
         sub_queue(s)
     ),
-    "is not sorted by Task.turn": lambda s: setattr(task(s, "waits"), "turn", 0),
-    "its sort key differs from its first task's": lambda s: setattr(sub_queue(s), "turn", 5),
+    "is not sorted by sort key": lambda s: setattr(task(s, "waits"), "sort_key", 0),
+    "its sort key differs from its first task's": lambda s: setattr(sub_queue(s), "sort_key", 5),
     "waits is in the sub-queue of another type": lambda s: setattr(
         task(s, "waits"), "kind", task(s, "unserved").kind
     ),
@@ -192,29 +194,29 @@ FAULTS = {
         worker(s), "status", WorkerStatus.DRAINING
     ),
     "w has sort key None, expected (": lambda s: setattr(worker(s), "free_slots", 1),
-    "has 2 members, expected 1": lambda s: group(s).members.update({77: seated(77)}),
+    "has 2 members, expected 1": lambda s: group(s).members.update({77: available(77)}),
     "w is missing from its worker group": lambda s: group(s).members.clear(),
     "w: the flag is_reserved": lambda s: setattr(worker(s), "is_reserved", True),
     "w runs a suspect with 1 other tasks": run_a_suspect_beside_another,
-    "default does not match its overruns": lambda s: setattr(sub_queue(s).home, "overruns", 1),
+    "default does not match its overruns": lambda s: setattr(sub_queue(s).queue, "overruns", 1),
     "schedules do not match their overruns": lambda s: s.of(Schedules).count_overrun(("a", "s"), 1),
     "without a session has overruns": lambda s: s.flow.overruns.by_worker.update({77: {}}),
     "suspects_of does not match": lambda s: s.groups.add_suspect(worker(s), 9, 1),
     "waits: is_suspect does not match": lambda s: give_run(s, is_suspect=True),
     "type x in ('default', 'default', ()) is empty": lambda s: s.ready.suspects.update(
-        {SubQueue(sub_queue(s).partition, "x", sub_queue(s).home): None}
+        {SubQueue(sub_queue(s).partition, "x", sub_queue(s).queue): None}
     ),
     "crashed a worker are waiting, but worker w is free": keep_a_suspect_waiting,
-    "wrong list of available members": lambda s: group(s).available.add(seated(77)),
+    "wrong list of available members": lambda s: group(s).available.add(available(77)),
     "has the wrong queue partitions": lambda s: group(s).partitions.clear(),
     "is missing from a queue partition": lambda s: group(s).partitions[0].groups.clear(),
     "has 0 members, expected 0": lambda s: s.groups.by_profile.update(
-        {("a", (), (), (), "n"): WorkerGroup(("a", (), (), (), "n"), Node("n"))}
+        {("a", (), (), (), "n"): WorkerGroup(("a", (), (), (), "n"), WorkerNode("n"))}
     ),
-    "has the wrong node": lambda s: setattr(group(s), "node", Node("n1")),
+    "has the wrong node": lambda s: setattr(group(s), "node", WorkerNode("n1")),
     "node n1 has the wrong worker groups": lambda s: s.groups.nodes["n1"].groups.clear(),
     "waits, but worker w has free slots": lambda s: (
-        s.groups.seat(worker(s), 1) or s.groups.fresh.clear()
+        s.groups.set_free_slots(worker(s), 1) or s.groups.fresh.clear()
     ),
     "waits has timer 7 instead of": lambda s: setattr(task(s, "waits"), "timer", 7),
     "the timers do not match the tasks": lambda s: s.timers.remove(s.timers.first),

@@ -33,7 +33,7 @@ def state(driver, monkeypatch):
 
 
 def queues(state):
-    return state.spaces["default"].queues
+    return state.namespaces["default"].queues
 
 
 def queue(state):
@@ -41,11 +41,11 @@ def queue(state):
 
 
 def dead(state):
-    return state.spaces["default"].dead
+    return state.namespaces["default"].dead
 
 
 def task(state, task_id):
-    return state.spaces["default"].tasks[task_id]
+    return state.namespaces["default"].tasks[task_id]
 
 
 def operation(state, operation_id):
@@ -74,7 +74,7 @@ FAULTS = {
         queue(s).level(4).remove(task(s, "first"))
     ),
     "the list for priority 4 is unsorted or has wrong tasks": lambda s: setattr(
-        task(s, "first"), "turn", task(s, "second").turn + 1
+        task(s, "first"), "sort_key", task(s, "second").sort_key + 1
     ),
     "the list for priority 9 is unsorted or has wrong tasks": lambda s: queue(s).pending.update(
         {9: queue(s).pending.pop(4)}

@@ -130,7 +130,7 @@ def test_timelines_and_events_are_one_story(seed, monkeypatch):
                 places[event.task_id].append(event.position)
 
     told_places = set()
-    kept = {task.id for task in machine.state.spaces["default"].listing}
+    kept = {task.id for task in machine.state.namespaces["default"].listing}
     assert len(kept) > 10
     oldest = machine.state.ring.dropped
     for task_id in kept:

@@ -31,7 +31,7 @@ def test_what_is_not_there_is_none(driver):
 def test_asking_about_a_namespace_does_not_make_one(driver):
     driver.machine.answer(GetCounts("theirs"))
 
-    assert driver.machine.state.spaces == {}
+    assert driver.machine.state.namespaces == {}
 
 
 def test_tasks_are_listed_newest_first(driver):

@@ -202,10 +202,12 @@ def plan_schedules(rng: random.Random, machine: StateMachine) -> PlanSchedules:
         every_ms = each.timing.every_ms or 0
         first_ms = each.after_ms // every_ms * every_ms + every_ms
         missed = rng.choice((0, 0, 2))
-        moments = tuple(first_ms + every_ms * n for n in range(missed, missed + rng.randint(1, 9)))
+        occurrences = tuple(
+            first_ms + every_ms * n for n in range(missed, missed + rng.randint(1, 9))
+        )
         until_ms = first_ms + every_ms * (missed - 1)
         is_last = rng.random() < 0.1
-        plans.append(Plan(*each[:4], moments, is_last, missed, until_ms if missed else 0))
+        plans.append(Plan(*each[:4], occurrences, is_last, missed, until_ms if missed else 0))
     return PlanSchedules(tuple(plans))
 
 

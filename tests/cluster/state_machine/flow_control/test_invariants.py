@@ -10,7 +10,7 @@ from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import Unique, UniqueAmong
-from quorate.cluster.state_machine.records.gates import Gate
+from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
 from tests.cluster.state_machine.copying import copy_of
 
@@ -33,11 +33,11 @@ def state(driver):
 
 
 def queue(state):
-    return state.spaces["default"].queues.by_name["default"]
+    return state.namespaces["default"].queues.by_name["default"]
 
 
 def task(state, task_id):
-    return state.spaces["default"].tasks[task_id]
+    return state.namespaces["default"].tasks[task_id]
 
 
 def limited(state):
@@ -46,8 +46,8 @@ def limited(state):
     return partition.limited["t"][API]
 
 
-def gate(state):
-    return state.flow.by_key["default", "api"].gates[None]
+def limiter(state):
+    return state.flow.by_key["default", "api"].limiters[None]
 
 
 def forget_a_key(state):
@@ -70,13 +70,13 @@ def copy_the_defaults(state):
     queue(state).settings = QueueSettings()
 
 
-def keep_a_gate(state):
-    gates = queue(state).tenant_gates
-    gates["gone"] = Gate(("tenant", "default", "default", "gone"), 1, None, gates, "gone")
+def keep_a_limiter(state):
+    limiters = queue(state).tenant_limiters
+    limiters["gone"] = Limiter(("tenant", "default", "default", "gone"), 1, None, limiters, "gone")
 
 
-def forget_the_gates_of_a_limit(state):
-    state.flow.by_key["default", "own"].gates.clear()
+def forget_the_limiters_of_a_limit(state):
+    state.flow.by_key["default", "own"].limiters.clear()
 
 
 def change(read, name, value):
@@ -89,14 +89,14 @@ FAULTS = {
     "the wrong tasks wait for the key 'k'": let_nobody_wait,
     "a task that waits for the key 'k' is not pending": run_behind_its_key,
     "has a copy of the default settings": copy_the_defaults,
-    "in use, which is wrong": change(gate, "used", 7),
-    "is stored although no task or timer needs it": keep_a_gate,
-    "running tasks use unknown gates": forget_the_gates_of_a_limit,
-    "the timers of gates do not match": change(gate, "timer", (1, ("x", "", "", ""))),
-    "a waiter counts 7 closed gates": change(limited, "closed_gates", 7),
-    "counts 7 blocked waiters": change(gate, "blocked_waiters", 7),
-    "has the wrong open/closed state": change(gate, "concurrency", 9),
-    "lists a waiter whose gates do not include it": change(limited, "gates", ()),
+    "in use, which is wrong": change(limiter, "used", 7),
+    "is stored although no task or timer needs it": keep_a_limiter,
+    "running tasks use unknown limiters": forget_the_limiters_of_a_limit,
+    "the timers of limiters do not match": change(limiter, "timer", (1, ("x", "", "", ""))),
+    "a waiter counts 7 closed limiters": change(limited, "closed_limiters", 7),
+    "counts 7 blocked waiters": change(limiter, "blocked_waiters", 7),
+    "has the wrong open/closed state": change(limiter, "concurrency", 9),
+    "lists a waiter whose limiters do not include it": change(limited, "limiters", ()),
     "queue.tenants is None": change(queue, "tenants", None),
     "tenant acme is not registered": change(
         lambda state: limited(state).lanes["acme"], "share", None
@@ -105,14 +105,14 @@ FAULTS = {
     "the index of unfinished unique": lambda state: state.unique_tasks.unfinished.clear(),
     "the list of recent submissions": lambda state: state.unique_tasks.recent.clear(),
     "queues counted with settings": change(
-        lambda state: state.spaces["default"].queues, "with_settings", 7
+        lambda state: state.namespaces["default"].queues, "with_settings", 7
     ),
     "counts 7 sub-queues": change(lambda state: limited(state).partition, "count", 7),
     "under the wrong limits": change(limited, "limits", ()),
     "its heads list does not match its lanes": lambda state: (
-        limited(state).lanes["acme"].__setattr__("turn", 5)
+        limited(state).lanes["acme"].__setattr__("sort_key", 5)
     ),
-    "its sort key differs from that of its first lane": change(limited, "turn", 5),
+    "its sort key differs from that of its first lane": change(limited, "sort_key", 5),
     "lane None is stored under acme": change(
         lambda state: limited(state).lanes["acme"], "tenant", None
     ),
@@ -165,7 +165,7 @@ def test_what_a_match_left_undone_is_still_to_do(driver, monkeypatch):
     assert driver.running() == ["a"]
 
 
-@pytest.mark.parametrize("read", [queue, limited, gate, lambda state: task(state, "behind")])
+@pytest.mark.parametrize("read", [queue, limited, limiter, lambda state: task(state, "behind")])
 @pytest.mark.usefixtures("state")
 def test_nothing_of_what_was_replaced_is_kept(driver, read):
     records = [read(driver.machine.state)]

@@ -134,7 +134,7 @@ class History:
             return None
         since_ms = self.driver.wall_ms - unique.period_ms
         # In these histories, only a deletion removes a task.
-        tasks = self.driver.machine.state.space("default").tasks
+        tasks = self.driver.machine.state.namespace("default").tasks
         equal = [task for task in tasks.values() if is_equal(new, task, visible)]
         if unique.among is UniqueAmong.RECENT:
             equal = [task for task in equal if task.created.wall_ms > since_ms]
@@ -199,7 +199,7 @@ class History:
     def steer(self):
         rng = self.rng
         task_id = f"t{rng.randint(max(1, self.count - 20), self.count + 1)}"
-        workers = [*self.driver.machine.state.space("default").workers, "none"]
+        workers = [*self.driver.machine.state.namespace("default").workers, "none"]
         queue = rng.choice(QUEUES)
         self.driver.do(
             rng.choice(
@@ -231,10 +231,10 @@ class History:
 
     def nobody_waits_in_vain(self):
         state = self.driver.machine.state
-        for task in state.space("default").tasks.values():
+        for task in state.namespace("default").tasks.values():
             if task.status is not PENDING or (task.run is not None and task.run.is_suspect):
                 continue
-            if task.kind.home.is_paused or not self.driver.judge.may_start(task.id):
+            if task.kind.queue_record.is_paused or not self.driver.judge.may_start(task.id):
                 continue
             free = [
                 worker.id
@@ -259,7 +259,7 @@ def test_limits_keys_and_unique_tasks_are_exact(seed):
 def test_no_tenant_starts_twice_while_another_one_waits(seed):
     rng = random.Random(seed)
     driver = FlowDriver()
-    turns = TenantTurns(driver.machine)
+    sort_keys = TenantTurns(driver.machine)
     driver.worker(slots=rng.randint(1, 3), queues=QUEUES)
     for number in range(150):
         if rng.random() < 0.55:
@@ -269,5 +269,5 @@ def test_no_tenant_starts_twice_while_another_one_waits(seed):
             )
         elif running := driver.running():
             driver.complete(rng.choice(running))
-        assert list(turns.after(driver.events)) == []
+        assert list(sort_keys.after(driver.events)) == []
         driver.events = ()

@@ -35,8 +35,12 @@ def test_nothing_of_what_was_replaced_is_kept(driver):
     driver.fail("runs", retry=False)
     driver.do(Cancel("other"))
     driver.do(Leave("lost"))
-    spaces = driver.machine.state.spaces.values()
-    records = [each for space in spaces for each in (*space.listing, *space.workers.values())]
+    namespaces = driver.machine.state.namespaces.values()
+    records = [
+        each
+        for namespace in namespaces
+        for each in (*namespace.listing, *namespace.workers.values())
+    ]
     assert len(records) == 8
 
     for _ in driver.machine.become(StateMachine()):
@@ -50,7 +54,7 @@ def test_no_suspect_of_what_was_replaced_is_kept(driver):
     driver.worker("lost", slots=2)
     driver.submit("a", "b")
     driver.after(15_000)
-    tasks = [*driver.machine.state.spaces["default"].listing]
+    tasks = [*driver.machine.state.namespaces["default"].listing]
 
     for _ in driver.machine.become(StateMachine()):
         pass

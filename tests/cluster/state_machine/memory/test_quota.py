@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster.state_machine.commands import Refusal, Tick
-from quorate.cluster.state_machine.events import ERROR_TOLD_MAX
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import Idempotency, NewTask, Policy
 from quorate.cluster.state_machine.records import sizes
@@ -104,7 +104,7 @@ def test_the_room_asked_for_is_the_room_taken(driver, limit):
     driver.do(Submit((new,)))
 
     grown = driver.machine.state.bytes_used - before
-    assert grown == sizes.new_task_bytes(new) + sizes.MOMENT_BYTES
+    assert grown == sizes.new_task_bytes(new) + sizes.STAMP_BYTES
 
 
 def test_what_ended_first_is_evicted_first_and_says_so(full):
@@ -195,7 +195,7 @@ def test_of_an_error_that_has_no_room_the_beginning_is_kept(full):
 
     full.do(Fail("full0", full.token("full0"), "x" * 30_000))
 
-    assert full.task("full0").error == "x" * ERROR_TOLD_MAX
+    assert full.task("full0").error == "x" * EVENT_ERROR_MAX
 
 
 def test_a_cluster_goes_on_taking_tasks_as_others_end(full):

@@ -5,7 +5,7 @@ from quorate.cluster.state_machine.new_task import Kind
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
 from quorate.cluster.state_machine.schedules.records import (
-    MOMENTS_MIN,
+    OCCURRENCES_MIN,
     Definition,
     Schedules,
     Timing,
@@ -40,21 +40,21 @@ class Planner(Driver):
             self.plan()
         return reply
 
-    def plans(self, count=MOMENTS_MIN, **changes):
+    def plans(self, count=OCCURRENCES_MIN, **changes):
         """Plan due times, which may be in the past, for each schedule that needs more of them."""
         return [
-            Plan(*each[:4], self.moments(each, count), is_last_known=False)._replace(**changes)
+            Plan(*each[:4], self.occurrences(each, count), is_last_known=False)._replace(**changes)
             for each in self.machine.answer(ListUnplanned(100))
         ]
 
-    def moments(self, each, count):
+    def occurrences(self, each, count):
         every_ms = each.timing.every_ms
         first_ms = START_MS + ((each.after_ms - START_MS) // every_ms + 1) * every_ms
         now_ms = self.wall_ms + self.machine.calendar_offset_ms
         missing = max(0, (now_ms - first_ms) // every_ms + 1)
         return tuple(first_ms + every_ms * number for number in range(missing + count))
 
-    def plan(self, count=MOMENTS_MIN, **changes):
+    def plan(self, count=OCCURRENCES_MIN, **changes):
         return self.do(PlanSchedules(tuple(self.plans(count, **changes))))
 
     def pass_time(self, ms):

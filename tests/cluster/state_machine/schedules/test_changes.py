@@ -53,7 +53,7 @@ def test_the_same_definition_again_changes_nothing(planner):
 
 def test_another_task_leaves_the_moments_as_they_are(planner):
     planner.put()
-    before = planner.schedule().moments
+    before = planner.schedule().occurrences
     reply = planner.do(PutSchedule("s", definition(payload=b"other")))
     planner.pass_time(MINUTE_MS)
 

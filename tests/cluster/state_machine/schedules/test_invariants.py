@@ -40,13 +40,13 @@ def give_a_number_of_the_future(_schedules, schedule):
     schedule.number += 1
 
 
-def mix_up_moments(_schedules, schedule):
-    schedule.moments = schedule.moments[::-1]
+def mix_up_occurrences(_schedules, schedule):
+    schedule.occurrences = schedule.occurrences[::-1]
 
 
 BREAKS = (
     rename, forget_a_task, lose_the_timer, lose_the_listing, miss_a_timer,
-    plan_without_need, miscount, give_a_number_of_the_future, mix_up_moments,
+    plan_without_need, miscount, give_a_number_of_the_future, mix_up_occurrences,
 )  # fmt: skip
 
 

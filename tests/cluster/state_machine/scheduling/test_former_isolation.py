@@ -180,7 +180,7 @@ def test_half_of_the_workers_may_run_suspects(driver):
 
 
 def test_no_more_workers_run_suspects_than_an_entry_can_look_at(driver, monkeypatch):
-    monkeypatch.setattr(former_isolation, "PLACES_MAX", 1)
+    monkeypatch.setattr(former_isolation, "WORKERS_MAX", 1)
     make_suspects(driver, "a", "b")
     for worker_id in ("t", "u", "v", "w"):
         driver.worker(worker_id, queues=BOTH)

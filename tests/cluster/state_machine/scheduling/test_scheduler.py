@@ -3,11 +3,11 @@
 import pytest
 
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import AGEING_MS, turn_of
+from quorate.cluster.state_machine.model import AGEING_MS, sort_key_of
 from quorate.cluster.state_machine.new_task import PRIORITY_MAX, NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
-from quorate.cluster.state_machine.tasks.transitions import next_turn
+from quorate.cluster.state_machine.tasks.transitions import next_sort_key
 
 
 def test_a_task_is_leased_in_the_command_that_submits_it(driver):
@@ -270,12 +270,14 @@ def test_no_place_and_priority_have_the_turn_of_others():
     places = [0]
     for ms in (0, 0, AGEING_MS, AGEING_MS, 2 * AGEING_MS):
         state.now.cluster_ms = ms
-        places.append(next_turn(state))
+        places.append(next_sort_key(state))
 
-    turns = [turn_of(place, priority) for place in places for priority in range(PRIORITY_MAX + 1)]
+    sort_keys = [
+        sort_key_of(place, priority) for place in places for priority in range(PRIORITY_MAX + 1)
+    ]
 
     assert places == sorted(set(places))
-    assert len(set(turns)) == len(turns)
+    assert len(set(sort_keys)) == len(sort_keys)
 
 
 @pytest.mark.parametrize(("ms", "first"), [(299_999, "higher"), (300_001, "lower")])

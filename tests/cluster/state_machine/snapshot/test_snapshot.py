@@ -14,14 +14,14 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQ
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
 from quorate.cluster.state_machine.records.dead_letters import DeadLetters
-from quorate.cluster.state_machine.records.gates import Gate, Waiter
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.keys import KeyLine
 from quorate.cluster.state_machine.records.limit_registry import FlowControl, Limit
-from quorate.cluster.state_machine.records.namespaces import Space, Tally
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
+from quorate.cluster.state_machine.records.namespaces import Namespace, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
-from quorate.cluster.state_machine.records.shares import QueueTurns, Tenant, Tenants
+from quorate.cluster.state_machine.records.shares import QueueShares, Tenant, Tenants
 from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
@@ -29,9 +29,13 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import Moment, Run, Task
+from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
-from quorate.cluster.state_machine.records.worker_groups import Node, WorkerGroup, WorkerGroups
+from quorate.cluster.state_machine.records.worker_groups import (
+    WorkerGroup,
+    WorkerGroups,
+    WorkerNode,
+)
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
@@ -55,14 +59,14 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
         *NUMBERS,
-        "spaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
+        "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "_on_opened", "_on_ended",
         "keys", "type_options", "kinds", "flow", "unique_tasks",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
-    assert set(Space.__slots__) == {
-        "listing", "roster", "tally", "tasks", "workers", "queues", "dead", "rested",
+    assert set(Namespace.__slots__) == {
+        "listing", "roster", "tally", "tasks", "workers", "queues", "dead", "ended",
         "durations",
     }  # fmt: skip
     assert set(Tally.__slots__) == set(TALLY)
@@ -74,7 +78,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *COUNTS,
         "by_key", "_listing", "timers", "unplanned", "open_tasks", "paused", "overruns",
     }  # fmt: skip
-    assert set(Node.__slots__) == {"groups", "id", "is_suspended"}
+    assert set(WorkerNode.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
         "available", "blocked_slots", "partitions", "members", "node", "profile", "tags",
         "types",
@@ -83,32 +87,32 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(QueuePartition.__slots__) == {
         "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
     }  # fmt: skip
-    assert set(Waiter.__slots__) == {"closed_gates", "gates"}
+    assert set(Waiter.__slots__) == {"closed_limiters", "limiters"}
     assert set(Head.__slots__) == {
-        "home", "order", "share", "tasks", "tenant", "turn",
+        "queue", "order", "share", "tasks", "tenant", "sort_key",
         "is_yielding",  # It is false between scheduler passes.
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
     assert set(LimitedSubQueue.__slots__) == {"heads", "lanes", "limits"}
-    assert set(Gate.__slots__) == {
-        "last_turn",
+    assert set(Limiter.__slots__) == {
+        "last_sort_key",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
         "blocked_waiters", "largest", "tenant", "timer", "used", "waiters",
     }  # fmt: skip
-    assert set(Limit.__slots__) == {"gates", "key", "settings"}
+    assert set(Limit.__slots__) == {"limiters", "key", "settings"}
     assert set(FlowControl.__slots__) == {
         "by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version",
         "overruns",
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"heads", "rank", "served", "since"}
-    assert set(QueueTurns.__slots__) == {"clock", "weighted"}
+    assert set(QueueShares.__slots__) == {"clock", "weighted"}
     assert set(KeyLine.__slots__) == {"owner", "waiting"}
     assert set(UniqueTasks.__slots__) == {"_ends", "recent", "unfinished"}
-    assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "turns", "with_settings"}
+    assert set(Queues.__slots__) == {"_listing", "by_name", "paused", "shares", "with_settings"}
     assert set(Queue.__slots__) == {
-        "by_status", "gate", "is_paused", "keys", "name", "pending", "served", "settings",
-        "size", "tenant_gates", "tenant_weights", "tenants", "turns",
+        "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
+        "size", "tenant_limiters", "tenant_weights", "tenants", "shares",
         "overruns", "overrun_keys", "overrun_tasks",
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
@@ -126,19 +130,19 @@ def test_every_field_of_a_task_is_kept():
     task = Task(**{field.name: field.name for field in fields(Task)})
     task.status = TaskStatus.COMPLETED
     task.extras = Extras((("k", "v"),), "00-1", "me")
-    task.created = Moment(1, 2, 3, 4, tasks=1)
+    task.created = EntryStamp(1, 2, 3, 4, tasks=1)
     task.number = 5
     task.run = run
     task.timer = due_key(8 + 4, 5)
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
     task.kind = machine.state.open_kind(KIND)
-    space = task.kind.space
-    space.tasks[task.id] = task
-    space.listing.extend([task])
-    space.tally.submitted_ever = 1
+    namespace = task.kind.namespace_record
+    namespace.tasks[task.id] = task
+    namespace.listing.extend([task])
+    namespace.tally.submitted_ever = 1
 
-    (loaded,) = load(msgpacked(dump(machine))).state.spaces["s"].listing
+    (loaded,) = load(msgpacked(dump(machine))).state.namespaces["s"].listing
 
     assert repr(loaded) == repr(task)
 
@@ -148,15 +152,15 @@ def test_every_field_of_a_worker_is_kept():
     worker = Worker(**{field.name: field.name for field in fields(Worker)})
     worker.leases = {}
     worker.status = WorkerStatus.LOST
-    worker.seat = None
+    worker.load_key = None
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
-    space = machine.state.spaces["s"] = Space()
-    space.workers[worker.id] = worker
-    space.roster.add(worker)
+    namespace = machine.state.namespaces["s"] = Namespace()
+    namespace.workers[worker.id] = worker
+    namespace.roster.add(worker)
     machine.state.lost[worker.number] = worker
 
-    (loaded,) = load(msgpacked(dump(machine))).state.spaces["s"].workers.values()
+    (loaded,) = load(msgpacked(dump(machine))).state.namespaces["s"].workers.values()
 
     assert repr(loaded) == repr(worker)
 
@@ -168,9 +172,10 @@ def test_namespaces_stay_apart_and_in_order(driver):
 
     machine = copy_of(driver.machine)
 
-    assert list(machine.state.spaces) == ["b", "default", "a"]
+    assert list(machine.state.namespaces) == ["b", "default", "a"]
     assert all(
-        [task.id for task in space.listing] == ["t"] for space in machine.state.spaces.values()
+        [task.id for task in namespace_record.listing] == ["t"]
+        for namespace_record in machine.state.namespaces.values()
     )
 
 
@@ -201,7 +206,7 @@ def test_a_paused_queue_stays_paused(driver):
     driver.machine = copy_of(driver.machine)
     driver.worker()
 
-    queues = driver.machine.state.spaces["default"].queues
+    queues = driver.machine.state.namespaces["default"].queues
     assert [(queue.name, queue.is_paused) for queue in queues] == [
         ("default", True),
         ("empty", True),
@@ -305,7 +310,7 @@ def test_a_section_holds_256_records_at_most(driver):
     assert kinds_of(driver.machine) == [
         "header", "space", "tasks", "tasks", "ring", "events", "events", "end",
     ]  # fmt: skip
-    assert len(copy_of(driver.machine).state.spaces["default"].tasks) == RECORDS_MAX + 1
+    assert len(copy_of(driver.machine).state.namespaces["default"].tasks) == RECORDS_MAX + 1
 
 
 THIRD = BYTES_MAX // 3 + 1
@@ -321,7 +326,7 @@ LARGE = {
 @pytest.mark.parametrize("field", LARGE)
 def test_a_section_is_cut_where_its_tasks_would_be_too_large(driver, field):
     driver.submit(*"abcde")
-    for task in driver.machine.state.spaces["default"].listing:
+    for task in driver.machine.state.namespaces["default"].listing:
         task.run = Run()
         LARGE[field](task)
 
@@ -331,7 +336,7 @@ def test_a_section_is_cut_where_its_tasks_would_be_too_large(driver, field):
 def test_a_section_is_cut_where_its_workers_would_be_too_large(driver):
     for n in range(5):
         driver.register(f"w{n}")
-    for worker in driver.machine.state.spaces["default"].workers.values():
+    for worker in driver.machine.state.namespaces["default"].workers.values():
         worker.leases = dict.fromkeys(range(THIRD // 50 + 1), "a")
 
     assert kinds_of(driver.machine).count("workers") == 3
@@ -352,7 +357,7 @@ def test_what_many_share_is_one_in_memory(driver):
         fields = {"type": "resize", "queue": "images", "requires": ("gpu",), "max_attempts": 7}
         driver.submit(f"task{n}", submitted_by="somebody", **fields)
 
-    tasks = load(msgpacked(dump(driver.machine))).state.spaces["default"].tasks
+    tasks = load(msgpacked(dump(driver.machine))).state.namespaces["default"].tasks
 
     first, last = tasks["task0"], tasks[f"task{RECORDS_MAX}"]
     assert first.kind is last.kind
@@ -362,7 +367,7 @@ def test_tasks_of_one_entry_share_its_moment(driver):
     driver.submit(*(f"t{n}" for n in range(RECORDS_MAX + 1)))  # More than fit into one section.
     driver.submit("later")
 
-    tasks = load(msgpacked(dump(driver.machine))).state.spaces["default"].tasks
+    tasks = load(msgpacked(dump(driver.machine))).state.namespaces["default"].tasks
 
     assert tasks["t0"].created is tasks[f"t{RECORDS_MAX}"].created
     assert tasks["t0"].created != tasks["later"].created
@@ -372,10 +377,10 @@ def test_a_worker_and_its_tasks_share_their_ids(driver):
     driver.worker("worker", 1)
     driver.submit("task")
 
-    space = load(msgpacked(dump(driver.machine))).state.spaces["default"]
+    namespace = load(msgpacked(dump(driver.machine))).state.namespaces["default"]
 
-    (task,) = space.tasks.values()
-    (worker,) = space.workers.values()
+    (task,) = namespace.tasks.values()
+    (worker,) = namespace.workers.values()
     assert task.run.worker_id is worker.id
     assert worker.leases[1] is task.id
 

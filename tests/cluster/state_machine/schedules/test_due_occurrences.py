@@ -125,7 +125,7 @@ def test_a_schedule_ends_with_its_last_moment(planner):
     planner.plan(count=1, is_last_known=True)
     planner.after(HOUR_MS)
 
-    assert planner.schedule().moments == ()
+    assert planner.schedule().occurrences == ()
     assert not planner.machine.state.of(Schedules).unplanned
     assert planner.machine.next_deadline().wall_ms != START_MS + HOUR_MS
 

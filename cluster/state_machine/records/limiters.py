@@ -1,11 +1,11 @@
-"""Gates, which enforce concurrency and rate limits by holding back pending tasks.
+"""Limiters, which enforce concurrency and rate limits by holding back pending tasks.
 
-A gate is a counting semaphore combined with a rate limiter. Each running task uses some of the
-gate's units (the task's *share*). The gate is *open* for a task if enough units are free and the
-rate limit allows another task to start.
+A limiter is a counting semaphore combined with a rate limit. Each running task uses some of the
+limiter's units (the task's *share*). The limiter is *open* for a task if enough units are free and
+the rate limit allows another task to start.
 
-A `Waiter` is a group of pending tasks that need the same gates. While one of these gates is closed,
-the scheduler skips the whole group.
+A `Waiter` is a group of pending tasks that need the same limiters. While one of these limiters is
+closed, the scheduler skips the whole group.
 """
 
 from __future__ import annotations
@@ -15,45 +15,45 @@ from quorate.cluster.state_machine.records.settings import Rate
 # Rate limits measure time in steps much shorter than 1 ms, so that intervals can be integers.
 _STEPS_PER_MS = 1 << 20
 
-# Identifies a gate by scope ("limit", "queue" or "tenant"), namespace, name and tenant. The tenant
-# is "" if all tenants share the gate. Gates whose timers are due at the same time are sorted by
-# this key.
-GateKey = tuple[str, str, str, str]
+# Identifies a limiter by scope ("limit", "queue" or "tenant"), namespace, name and tenant. The
+# tenant is "" if all tenants share the limiter. Limiters whose timers are due at the same time are
+# sorted by this key.
+LimiterKey = tuple[str, str, str, str]
 
 
 class Waiter:
     """A group of pending tasks that are subject to the same limits and need equal shares."""
 
-    __slots__ = ("closed_gates", "gates")
+    __slots__ = ("closed_limiters", "limiters")
 
     def __init__(self) -> None:
-        # Pairs of a gate and the number of its units that one task needs.
-        self.gates: tuple[tuple[Gate, int], ...] = ()
-        self.closed_gates = 0
+        # Pairs of a limiter and the number of its units that one task needs.
+        self.limiters: tuple[tuple[Limiter, int], ...] = ()
+        self.closed_limiters = 0
 
     def refresh(self) -> None:
-        """Show the tasks to the scheduler if all gates are open; otherwise hide them.
+        """Show the tasks to the scheduler if all limiters are open; otherwise hide them.
 
         `QueuePartition` does not override this method, because the scheduler checks a partition's
-        `closed_gates` directly.
+        `closed_limiters` directly.
         """
 
-    def attach(self, gates: tuple[tuple[Gate, int], ...], now_ms: int) -> None:
-        """Replace the gates that the tasks wait for. Call `refresh` afterwards."""
-        for gate, _ in self.gates:
-            _, was_closed = gate.waiters.pop(self)
-            gate.blocked_waiters -= was_closed
-        self.gates = gates
-        self.closed_gates = 0
-        for gate, share in gates:
-            is_closed = not gate.admits(share, now_ms)
-            gate.waiters[self] = (share, is_closed)
-            gate.largest = max(gate.largest, share)
-            gate.blocked_waiters += is_closed
-            self.closed_gates += is_closed
+    def attach(self, limiters: tuple[tuple[Limiter, int], ...], now_ms: int) -> None:
+        """Replace the limiters that the tasks wait for. Call `refresh` afterwards."""
+        for limiter, _ in self.limiters:
+            _, was_closed = limiter.waiters.pop(self)
+            limiter.blocked_waiters -= was_closed
+        self.limiters = limiters
+        self.closed_limiters = 0
+        for limiter, share in limiters:
+            is_closed = not limiter.admits(share, now_ms)
+            limiter.waiters[self] = (share, is_closed)
+            limiter.largest = max(limiter.largest, share)
+            limiter.blocked_waiters += is_closed
+            self.closed_limiters += is_closed
 
 
-class Gate:
+class Limiter:
     """Enforces one limit, for all tenants together or for one tenant."""
 
     __slots__ = (
@@ -64,7 +64,7 @@ class Gate:
         "free_from",
         "key",
         "largest",
-        "last_turn",
+        "last_sort_key",
         "rate",
         "siblings",
         "tenant",
@@ -75,35 +75,37 @@ class Gate:
 
     def __init__(
         self,
-        key: GateKey,
+        key: LimiterKey,
         concurrency: int | None,
         rate: Rate | None,
-        siblings: dict[str | None, Gate] | None = None,
+        siblings: dict[str | None, Limiter] | None = None,
         tenant: str | None = None,
     ) -> None:
         self.key = key
-        # For a per-tenant limit, `siblings` maps each tenant to its gate, and `tenant` is the
-        # tenant that this gate belongs to.
+        # For a per-tenant limit, `siblings` maps each tenant to its limiter, and `tenant` is the
+        # tenant that this limiter belongs to.
         self.siblings = siblings
         self.tenant = tenant
         self.used = 0  # The units that running tasks use.
         # The theoretical arrival time of the generic cell rate algorithm (GCRA), in steps.
         self.free_from = 0
-        # For each waiter: how many units one task needs, and whether the gate is closed for it.
+        # For each waiter: how many units one task needs, and whether the limiter is closed for it.
         self.waiters: dict[Waiter, tuple[int, bool]] = {}
-        self.blocked_waiters = 0  # The number of waiters for which this gate is closed.
+        self.blocked_waiters = 0  # The number of waiters for which this limiter is closed.
         self.largest = 1  # The highest number of units that one waiting task has ever needed.
-        # The sort key (`Task.turn`) of the task that started last: see `savings.py`.
-        self.last_turn: int | None = None
-        self.timer: tuple[int, GateKey] | None = None  # When the rate limit lets the gate reopen.
+        # The sort key of the task that started last: see `savings.py`.
+        self.last_sort_key: int | None = None
+        self.timer: tuple[int, LimiterKey] | None = (
+            None  # When the rate limit lets the limiter reopen.
+        )
         self._interval = self._slack = 0
         self.set(concurrency, rate)
 
     @property
     def is_kept(self) -> bool:
-        """Whether this gate is stored rather than temporary.
+        """Whether this limiter is stored rather than temporary.
 
-        A tenant's gate is stored only while it has running tasks, waiting tasks or a timer.
+        A tenant's limiter is stored only while it has running tasks, waiting tasks or a timer.
         """
         return self.siblings is None or self.siblings.get(self.tenant) is self
 
@@ -111,15 +113,15 @@ class Gate:
         """Set the limits. Call `update` afterwards."""
         self.concurrency = concurrency
         self.rate = rate
-        # If *rate* is None, keep the old interval. When a new gate replaces this one, its
+        # If *rate* is None, keep the old interval. When a new limiter replaces this one, its
         # `remember` method reads that interval.
         if rate is not None:
             # Round up, so that the rate is never exceeded.
             self._interval = -(-rate.period_ms * _STEPS_PER_MS // rate.count)
             self._slack = self._interval * (rate.burst - 1)
 
-    def remember(self, former: Gate, now_ms: int) -> None:
-        """Copy the rate limiter state from the gate *former*, scaled to this gate's rate."""
+    def remember(self, former: Limiter, now_ms: int) -> None:
+        """Copy the rate state from the limiter *former*, scaled to this limiter's rate."""
         now = now_ms * _STEPS_PER_MS
         if self.rate is not None and former.free_from > now:
             ahead = (former.free_from - now) * self._interval
@@ -161,7 +163,7 @@ class Gate:
         return self.blocked_waiters > 0 or not self.waiters
 
     def update(self, now_ms: int) -> list[Waiter]:
-        """Open or close the gate for each waiter. Returns the waiters that may start now."""
+        """Open or close the limiter for each waiter. Returns the waiters that may start now."""
         opened: list[Waiter] = []
         for waiter, (share, was_closed) in self.waiters.items():
             if self.admits(share, now_ms) is not was_closed:
@@ -169,9 +171,9 @@ class Gate:
             self.waiters[waiter] = (share, not was_closed)
             change = -1 if was_closed else 1
             self.blocked_waiters += change
-            waiter.closed_gates += change
-            if waiter.closed_gates == 0:
+            waiter.closed_limiters += change
+            if waiter.closed_limiters == 0:
                 opened.append(waiter)
-            if waiter.closed_gates == (0 if was_closed else 1):
+            if waiter.closed_limiters == (0 if was_closed else 1):
                 waiter.refresh()
         return opened

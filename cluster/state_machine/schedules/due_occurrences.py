@@ -1,6 +1,6 @@
 """Submits a task each time a schedule is due, unless that occurrence is skipped or missed.
 
-The code calls an occurrence a `moment`. A task's id is derived from the schedule's name and the
+A task's id is derived from the schedule's name and the
 occurrence, so if an occurrence is processed twice, there is still only one task.
 """
 
@@ -62,16 +62,16 @@ def plan(state: State, command: PlanSchedules) -> Noted:
         schedule = state.of(Schedules).by_key.get((each.namespace, each.name))
         if schedule is None or (schedule.number, schedule.after_ms) != (each.number, each.after_ms):
             continue
-        _set_moments(state, schedule, each)
+        _set_occurrences(state, schedule, each)
         is_news = True
     return Noted(is_news)
 
 
-def _set_moments(state: State, schedule: Schedule, new: Plan) -> None:
+def _set_occurrences(state: State, schedule: Schedule, new: Plan) -> None:
     if new.missed:
         _miss(state, schedule, new.missed)
         schedule.after_ms = new.missed_until_ms
-    schedule.moments = new.moments
+    schedule.occurrences = new.occurrences
     schedule.is_last_known = new.is_last_known
     schedule.is_behind = False
     state.of(Schedules).refresh(schedule)
@@ -114,12 +114,12 @@ def drop_backlog(state: State, schedule: Schedule, *, keep: int = 0) -> None:
 
 def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     """Drop the occurrences that are too late to run, or else handle the next occurrence."""
-    moments = schedule.moments
-    late = bisect_left(moments, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
+    occurrences = schedule.occurrences
+    late = bisect_left(occurrences, now_ms - ON_TIME_MS - schedule.definition.jitter_ms)
     has_backlog = _has_backlog(state, schedule)
     # Occurrences that are due together would skip each other, even if they are not late yet.
-    overdue = bisect_right(moments, now_ms) if has_backlog else late
-    if overdue == len(moments) and not schedule.is_last_known:
+    overdue = bisect_right(occurrences, now_ms) if has_backlog else late
+    if overdue == len(occurrences) and not schedule.is_last_known:
         # All known occurrences are overdue. Wait for the leader to compute the following ones,
         # because they may be overdue too.
         schedule.is_behind = True
@@ -127,13 +127,13 @@ def _take_next(state: State, schedule: Schedule, now_ms: int) -> None:
     missed = late - _late_runs(schedule, late, now_ms)
     if missed > 0:
         _miss(state, schedule, missed)
-        _drop_moments(schedule, missed)
+        _drop_occurrences(schedule, missed)
     elif has_backlog and (late or overdue > 1):
-        schedule.backlog += moments[:overdue]
-        _drop_moments(schedule, overdue)
+        schedule.backlog += occurrences[:overdue]
+        _drop_occurrences(schedule, overdue)
         drop_backlog(state, schedule, keep=max(overdue, CAUGHT_UP_MAX[CatchUp.ALL]))
-    elif _take(state, schedule, moments[0], now_ms):
-        _drop_moments(schedule, 1)
+    elif _take(state, schedule, occurrences[0], now_ms):
+        _drop_occurrences(schedule, 1)
 
 
 def _has_backlog(state: State, schedule: Schedule) -> bool:
@@ -149,19 +149,19 @@ def _late_runs(schedule: Schedule, late: int, now_ms: int) -> int:
     *late* is the number of overdue occurrences.
     """
     catch_up = schedule.definition.catch_up
-    if catch_up is CatchUp.LATEST and bisect_right(schedule.moments, now_ms) > late:
+    if catch_up is CatchUp.LATEST and bisect_right(schedule.occurrences, now_ms) > late:
         return 0  # The most recent due occurrence is on time, so the overdue ones are dropped.
     return min(late, CAUGHT_UP_MAX[catch_up])
 
 
-def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool:
+def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:
     """Submit the task for an occurrence, or apply the schedule's `overlap` policy.
 
     Returns False if the queue or the memory quota is full.
     """
     overlap = schedule.definition.overlap
     if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.key):
-        return _submit(state, schedule, moment_ms, now_ms)
+        return _submit(state, schedule, occurrence_ms, now_ms)
     if overlap is Overlap.SKIP or schedule.queued_ms is not None:
         schedule.skipped += 1
         state.of(Schedules).skipped_ever += 1
@@ -169,24 +169,24 @@ def _take(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool
     if overlap is Overlap.REPLACE:
         _cancel_open(state, schedule)
     if overlap is Overlap.REPLACE or (overlap is Overlap.QUEUE and schedule.queued_ms is None):
-        schedule.queued_ms = moment_ms  # Submit the task once the earlier task has ended.
+        schedule.queued_ms = occurrence_ms  # Submit the task once the earlier task has ended.
     return True
 
 
 def _cancel_open(state: State, schedule: Schedule) -> None:
     """Cancel the schedule's unfinished tasks, the oldest first."""
-    tasks = state.space(schedule.namespace).tasks
+    tasks = state.namespace(schedule.namespace).tasks
     open_ids = state.of(Schedules).open_tasks.get(schedule.key, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
         cancel_and_retry.cancel(state, Cancel(task_id, schedule.namespace))
 
 
-def _submit(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bool:
+def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:
     """Submit the task for an occurrence, unless that task already exists.
 
     Returns False if the queue or the memory quota is full.
     """
-    reply = submit(state, schedule, moment_ms, task_id_of(schedule.key, moment_ms))
+    reply = submit(state, schedule, occurrence_ms, task_id_of(schedule.key, occurrence_ms))
     if isinstance(reply, Refused) and reply.refusal in (Refusal.CLUSTER_FULL, Refusal.QUEUE_FULL):
         schedule.held_until_ms = now_ms + FULL_PAUSE_MS
         return False
@@ -194,33 +194,35 @@ def _submit(state: State, schedule: Schedule, moment_ms: int, now_ms: int) -> bo
 
 
 def submit(
-    state: State, schedule: Schedule, moment_ms: int, task_id: str
+    state: State, schedule: Schedule, occurrence_ms: int, task_id: str
 ) -> SubmittedTask | Refused:
     """Submit a task of *schedule* with this id."""
     definition = schedule.definition
-    new = NewTask(task_id, definition.payload, definition.kind, 0, moment_ms, definition.extras)
+    new = NewTask(task_id, definition.payload, definition.kind, 0, occurrence_ms, definition.extras)
     reply = submissions.submit(state, Submit((new,)))
     if isinstance(reply, Refused):
         return reply
     submitted = reply.tasks[0]
     if not submitted.is_duplicate:
-        schedule.last_ms = moment_ms
+        schedule.last_ms = occurrence_ms
         schedule.last_task_id = task_id
         schedule.submitted += 1
         state.of(Schedules).submitted_ever += 1
     return submitted
 
 
-def _drop_moments(schedule: Schedule, count: int) -> None:
-    schedule.after_ms = schedule.moments[count - 1]
-    schedule.moments = schedule.moments[count:]
+def _drop_occurrences(schedule: Schedule, count: int) -> None:
+    schedule.after_ms = schedule.occurrences[count - 1]
+    schedule.occurrences = schedule.occurrences[count:]
 
 
 def _miss(state: State, schedule: Schedule, count: int) -> None:
     schedule.missed += count
     state.of(Schedules).missed_ever += count
-    moments = "1 moment" if count == 1 else f"{count} moments"
-    happened(state, "schedule_missed", schedule, f"{moments} passed during an outage or a pause")
+    occurrences = "1 moment" if count == 1 else f"{count} moments"
+    happened(
+        state, "schedule_missed", schedule, f"{occurrences} passed during an outage or a pause"
+    )
 
 
 def happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
