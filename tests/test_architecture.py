@@ -17,6 +17,31 @@ ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("cluster", "gateway", "node", "chaos")
 FUNCTION_LINES_MAX = 50
 
+# The files and folders of the state machine, in layers. Each may import only those before it, even
+# for type checking.
+NEW_FEATURES = "*"  # All that are not listed. They may not import each other.
+LAYERS = {
+    "values": (
+        "sharded_dict", "sorted_records", "queue_patterns", "payloads", "model", "new_task",
+        "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
+    ),
+    "records": ("records",),
+    "the state": ("parts", "state", "layouts", "registry", "calendar", "memory"),
+    "a task's life": ("flow_control", "tasks", "scheduling"),
+    "features": (
+        "events_part", "event_queries", "operations", "searches", "schedules", NEW_FEATURES,
+    ),
+    "the machine": (
+        "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",
+        "snapshot", "invariants", "new_cluster",
+    ),
+}  # fmt: skip
+# The only imports in the other direction, and why.
+UPWARD = {
+    ("parts", "state"): "the state holds its parts, and their functions take the state",
+    ("tasks.submissions", "scheduling.scheduler"): "the reply says whether a task was leased",
+}
+
 # Libraries that only these modules may import.
 SEAMS = {
     "pysyncobj": {"cluster/raft/pysyncobj_adapter.py"},
@@ -211,6 +236,29 @@ def test_the_state_machine_imports_nothing_of_ours_but_itself() -> None:
     ]
 
     assert not wrong
+
+
+def test_the_state_machine_has_layers() -> None:
+    prefix = "cluster.state_machine."
+    order = [name for layer in LAYERS.values() for name in layer]
+    modules = {_name_of(module).removeprefix(prefix): module for module in state_machine()}
+
+    def top(name: str) -> str:
+        return name.partition(".")[0]
+
+    def rank(name: str) -> int:
+        return order.index(top(name) if top(name) in order else NEW_FEATURES)
+
+    upward = {
+        (name, imported)
+        for name, module in modules.items()
+        for imported in (each.removeprefix(prefix) for each, _line in module.imports)
+        if imported in modules and not modules[imported].path.endswith("/__init__.py")
+        if top(imported) != top(name) and rank(imported) >= rank(name)
+    }
+
+    assert upward == set(UPWARD)
+    assert set(order) - {NEW_FEATURES} <= modules.keys()
 
 
 @pytest.mark.parametrize(("library", "allowed"), SEAMS.items())
