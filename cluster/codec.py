@@ -80,7 +80,7 @@ def pack_command(command: Command[Any]) -> bytes:
     Raises:
         OverflowError: an integer does not fit into 64 bits.
     """
-    return _pack(_plain_command(command))
+    return _pack(_PACKERS[type(command)](command))
 
 
 def unpack_commands(packed: Iterable[object]) -> tuple[Command[Any], ...]:
@@ -196,21 +196,19 @@ def _unpack(raw: Any) -> Any:
 def _command(content: Any) -> Command[Any]:
     if not isinstance(content, tuple) or not content or type(content[0]) is not int:
         raise WireError("invalid command: it must be a list that begins with an op code")
-    unpacker = _UNPACKERS.get(content[0])
-    if unpacker is None:
+    build = _BUILDERS.get(content[0])
+    if build is None:
         raise UnsupportedVersion(
-            f"command has op code {content[0]}; this program supports 1 to {max(_UNPACKERS)}"
+            f"command has op code {content[0]}; this program supports 1 to {max(_BUILDERS)}"
         )
-    build, conversions = unpacker
     try:
-        return build(*(_converted(content[1:], conversions) if conversions else content[1:]))
+        return build(*content[1:])
     except (TypeError, ValueError) as error:
         raise WireError(f"invalid command with op code {content[0]}: {error}") from error
 
 
 def _plain_command(command: Command[Any]) -> tuple[Any, ...]:
-    code, values, conversions = _PACKERS[type(command)]
-    return (code, *(_converted(values(command), conversions) if conversions else values(command)))
+    return _PACKERS[type(command)](command)
 
 
 def _converted(values: Iterable[Any], conversions: Conversions) -> list[Any]:
@@ -267,6 +265,26 @@ def _array_header(length: int) -> bytes:
     return struct.pack(">BI", 0xDD, length)
 
 
+def _packer(command_type: type[Command[Any]], code: int) -> Callable[[Any], tuple[Any, ...]]:
+    """Make the function that returns a command's op code and its fields as plain values."""
+    values, conversions = _values(command_type), for_packing(command_type, _TO_PLAIN)
+    if not conversions:
+        return lambda command: (code, *values(command))
+    return lambda command: (code, *_converted(values(command), conversions))
+
+
+def _builder(command_type: Any) -> Callable[..., Command[Any]]:
+    """Make the function that builds a command from the plain values of its fields."""
+    build: Callable[..., Command[Any]] = command_type
+    conversions = for_unpacking(command_type, _FROM_PLAIN)
+    if not conversions:
+        return build
+    if [position for position, _ in conversions] == [0]:  # A shorter way for submissions.
+        convert = conversions[0][1]
+        return lambda first, *others: build(convert(first), *others)
+    return lambda *values: build(*_converted(values, conversions))
+
+
 def _values(command_type: type[Command[Any]]) -> Callable[[Any], Iterable[Any]]:
     """Make the function that returns a command's fields in order."""
     names = [field.name for field in fields(command_type)]
@@ -287,11 +305,5 @@ _new: Final = tuple.__new__  # Creates a NamedTuple in a third of the usual time
 _TASK_FIELDS: Final = len(NewTask._fields)
 _TO_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _plain_tasks, Command: _plain_command}
 _FROM_PLAIN: Final[dict[Any, Convert]] = {NEW_TASKS: _new_tasks, Command: _command}
-_PACKERS: Final[dict[Any, tuple[int, Convert, Conversions]]] = {
-    command_type: (declared.code, _values(command_type), for_packing(command_type, _TO_PLAIN))
-    for command_type, declared in COMMANDS.items()
-}
-_UNPACKERS: Final[dict[int, tuple[Callable[..., Command[Any]], Conversions]]] = {
-    declared.code: (command_type, for_unpacking(command_type, _FROM_PLAIN))
-    for command_type, declared in COMMANDS.items()
-}
+_PACKERS: Final = {each: _packer(each, declared.code) for each, declared in COMMANDS.items()}
+_BUILDERS: Final = {declared.code: _builder(each) for each, declared in COMMANDS.items()}

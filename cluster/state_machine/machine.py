@@ -24,10 +24,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, NamedTuple, TypeVar
 
-from quorate.cluster.state_machine import (
-    calendar,
-    timers,
-)
+from quorate.cluster.state_machine import calendar, timers
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event

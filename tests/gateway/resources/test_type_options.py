@@ -12,9 +12,12 @@ import pytest
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit
 from quorate.gateway import Client
 from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.service import Service
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.gateway.conftest import serve_replica
@@ -126,6 +129,13 @@ async def test_what_former_nodes_cannot_read_is_kept_out_of_the_log(
     logged = {command["op"] for entry in entries for command in entry["commands"]}
     assert (status, problem["code"]) == (409, "upgrade_pending")
     assert not {op for op in logged if op.endswith(("submit", "queue", "limit", "schedule"))}
+
+
+async def test_a_command_is_refused_before_its_version_whatever_its_handler_checks(replica):
+    service = Service(replica=replica, defaults=SubmitDefaults(), lease_seconds=15)
+
+    with pytest.raises(Problem, match="delete_limit cannot be used yet"):
+        await service.propose(DeleteLimit("api"))
 
 
 async def test_tasks_that_match_can_be_counted_and_not_yet_changed(
