@@ -15,7 +15,7 @@ from pathlib import Path
 from aiohttp import web
 
 from quorate.cluster.replica import Replica
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.pages import docs
@@ -28,7 +28,7 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.resource import StreamHandler
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import Handler, exchange
-from quorate.gateway.server.listener import EDGE, Answerer, Edge, problems_told
+from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import BackupAge, Peer, Service
@@ -45,7 +45,7 @@ class _State:
 
     defaults: SubmitDefaults
     lease_seconds: float
-    gate: Gate
+    authenticator: Authenticator
     measures: Measures = field(default_factory=Measures)
     service: Service | None = None
     running: tuple[asyncio.Task[None], ...] = ()  # The background tasks.
@@ -60,7 +60,7 @@ def create_app(
     lease_seconds: float = 15.0,
     allowed_hosts: Collection[str] = (),
     reports: Path | None = None,
-    gate: Gate | None = None,
+    authenticator: Authenticator | None = None,
 ) -> web.Application:
     """Create the gateway without a replica.
 
@@ -68,11 +68,13 @@ def create_app(
     answer 503. *lease_seconds* is the lease length that workers get with their registration. It
     must equal the replica's setting. *allowed_hosts* are additional names to accept in the `Host`
     header, such as the public name of a reverse proxy. *reports* is the directory with the
-    fault-injection reports that the dashboard lists. *gate* checks the callers' access tokens.
+    fault-injection reports that the dashboard lists. *authenticator* checks access tokens.
     """
-    app = web.Application(middlewares=[_measured, problems_told], client_max_size=BODY_BYTES_MAX)
+    app = web.Application(middlewares=[_measured, answer_problems], client_max_size=BODY_BYTES_MAX)
     state = app[_STATE] = _State(
-        defaults=defaults, lease_seconds=lease_seconds, gate=gate or Gate()
+        defaults=defaults,
+        lease_seconds=lease_seconds,
+        authenticator=authenticator or Authenticator(),
     )
     app[EDGE] = Edge(
         end_connections=_end_connections,
@@ -90,7 +92,7 @@ def create_app(
     app.router.add_get("/connect", _streamed(connect, ALL), allow_head=False)
     app.router.add_get("/openapi.json", docs.description)
     app.router.add_get("/docs", docs.html)
-    add_reports(app, reports, state.gate)
+    add_reports(app, reports, state.authenticator)
     add_dashboard(app, lambda: _node_urls(state.service))
     app.on_cleanup.append(_close)
     return app
@@ -108,16 +110,16 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
         replica=replica,
         defaults=state.defaults,
         lease_seconds=state.lease_seconds,
-        gate=state.gate,
+        authenticator=state.authenticator,
         measures=state.measures,
         backups=backups,
     )
     state.service = service
     state.running = (
-        asyncio.create_task(service.watching.run(replica)),
+        asyncio.create_task(service.notifier.run(replica)),
         asyncio.create_task(service.readiness.run()),
-        asyncio.create_task(state.measures.feel_lag()),
-        asyncio.create_task(service.gate.watch()),
+        asyncio.create_task(state.measures.measure_lag()),
+        asyncio.create_task(service.authenticator.watch()),
         asyncio.create_task(service.recorder.run(service.member_views)),
     )
 
@@ -141,12 +143,12 @@ def _without_words(path: str) -> str:
     return f"{prefix}{{{name}:(?!(?:{words})$)[^{{}}/]+}}{suffix}" if name and words else path
 
 
-def _bound(handler: Handler, roles: Roles) -> Answerer:
+def _bound(handler: Handler, roles: Roles) -> HttpHandler:
     async def answer(request: web.Request) -> web.StreamResponse:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
             return _while_closed(request, service)
-        permit = service.gate.admit(request, roles)
+        permit = service.authenticator.admit(request, roles)
         if permit is None:
             return await exchange(request, handler, service)
         with acting_with(permit):
@@ -155,19 +157,19 @@ def _bound(handler: Handler, roles: Roles) -> Answerer:
     return answer
 
 
-def _streamed(handler: StreamHandler, roles: Roles) -> Answerer:
+def _streamed(handler: StreamHandler, roles: Roles) -> HttpHandler:
     async def answer(request: web.Request) -> web.StreamResponse:
         service = request.app[_STATE].service
         if service is None or service.is_stopping:
             return _while_closed(request, service)
-        with acting_with(service.gate.admit(request, roles)):
+        with acting_with(service.authenticator.admit(request, roles)):
             return await handler(request, service)
 
     return answer
 
 
 @web.middleware
-async def _measured(request: web.Request, handler: Answerer) -> web.StreamResponse:
+async def _measured(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
     """Record how long each response took. Streams do not count: they last until a client leaves."""
     loop = asyncio.get_running_loop()
     started = loop.time()
@@ -197,7 +199,7 @@ async def _end_connections(app: web.Application) -> None:
     if service is None:
         return
     service.is_stopping = True
-    service.watching.close()
+    service.notifier.close()
     service.readers.close()
     notified: set[Peer] = set()
     while new_peers := service.peers - notified:  # More peers may connect while others close.

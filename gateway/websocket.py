@@ -149,11 +149,11 @@ class ServedConnection:
         await self._socket.close(code=code, message=problem.detail.encode(), drain=False)
 
     async def _read(self, counted: Arriving) -> None:
-        turns = self._request.app[EDGE].turns
+        starts = self._request.app[EDGE].starts
         try:
             while (message := await receive(self._socket, counted)).type is WSMsgType.BINARY:
                 size = counted.size
-                await turns.wait()
+                await starts.wait()
                 await self._calls.take(message.data)
                 counted.taken(size)
                 await self._outbox.wait_writable()

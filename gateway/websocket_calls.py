@@ -21,8 +21,8 @@ from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
-from quorate.gateway.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, Told
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
+from quorate.gateway.wire.frames import FRAME_BYTES_MAX, Called, Cancelled, ClientFrame
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.gateway.wire.send_buffer import Outbox
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
@@ -78,7 +78,9 @@ class CallsInFlight:
                         self._begin(called)
             return
         is_short = len(message) <= SPLIT_BYTES_MAX
-        for frame in frames.split(message) if is_short else await aside(frames.split, message):
+        for frame in (
+            frames.split(message) if is_short else await run_on_thread(frames.split, message)
+        ):
             await self._take_frame(frame)
 
     async def _take_frame(self, frame: bytes) -> None:
@@ -88,13 +90,13 @@ class CallsInFlight:
         number = frames.call_number(frame)
         try:
             if len(frame) > CONTENT_BYTES_MAX:  # A large frame may have too many values.
-                await aside(bulk.refuse_too_many_packed, frame)
+                await run_on_thread(bulk.refuse_too_many_packed, frame)
         except Problem as problem:
             self._reply_problem(number, problem)
         else:
-            self._begin(await aside(frames.read_call, frame), is_large=True)
+            self._begin(await run_on_thread(frames.read_call, frame), is_large=True)
 
-    def _begin(self, called: Told, *, is_large: bool = False) -> None:
+    def _begin(self, called: ClientFrame, *, is_large: bool = False) -> None:
         if isinstance(called, Called):
             if self._admit(called.number):
                 self._start(called, is_large=is_large)
@@ -120,7 +122,7 @@ class CallsInFlight:
         answering = self._answer(called, is_large=is_large)
         self._in_flight[called.number] = asyncio.Task(answering, loop=self._loop, name="call")
 
-    def _begin_group(self, calls: Iterable[Told]) -> None:
+    def _begin_group(self, calls: Iterable[ClientFrame]) -> None:
         """Start several `submit` calls in one asyncio task."""
         admitted: list[Called] = []
         task = asyncio.Task(self._answer_group(admitted), loop=self._loop, name="calls")
@@ -187,7 +189,7 @@ class CallsInFlight:
             with attached(called.extras):  # Adds the trace ids to the log line.
                 problem = problems.of_failure(error, f"call {called.name[:64]!r}", _log)
             if is_large:
-                await aside(free_gradually, called.members)
+                await run_on_thread(free_gradually, called.members)
             self._reply_problem(number, problem)
         finally:
             # If this call was cancelled, a new call may already use its number.

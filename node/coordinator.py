@@ -17,7 +17,7 @@ from quorate.cluster.compiled import is_compiled
 from quorate.cluster.errors import NotCaughtUp, NotCommitted, QuorateError, StorageDamaged
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.credentials import Credentials
@@ -71,7 +71,7 @@ class NodeSettings:
     allowed_hosts: frozenset[str] = frozenset()
     reports: Path | None = None  # The directory with the fault-injection reports to list.
     backups: BackupSettings | None = None  # None: this node makes no regular backups.
-    gate: Gate = field(default_factory=Gate)  # Checks the access tokens of HTTP requests.
+    authenticator: Authenticator = field(default_factory=Authenticator)
     tls: ServerTls | None = None  # For HTTPS.
 
 
@@ -111,10 +111,14 @@ async def _run(settings: NodeSettings) -> int:
 
 def _warn(settings: NodeSettings) -> None:
     """Warn about settings that leave the node unprotected or prevent a feature from working."""
-    gate = settings.gate
-    if gate.warning is not None:
-        _log.warning("%s", gate.warning)
-    if not gate.is_open and not gate.peers.can_prove and len(settings.replica.members) > 1:
+    authenticator = settings.authenticator
+    if authenticator.warning is not None:
+        _log.warning("%s", authenticator.warning)
+    if (
+        not authenticator.is_open
+        and not authenticator.peers.can_prove
+        and len(settings.replica.members) > 1
+    ):
         _log.warning(
             "with --tokens-file but without --secret-file, the nodes cannot prove to each other who"
             " they are, so no node can show the other nodes' views of the cluster"
@@ -153,7 +157,7 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
         lease_seconds=settings.replica.lease_seconds,
         allowed_hosts=settings.allowed_hosts,
         reports=settings.reports,
-        gate=settings.gate,
+        authenticator=settings.authenticator,
     )
     with explained(str(settings.http), "--http"):
         runner = await serve(

@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.tls import ServerTls, TlsFiles
 from quorate.gateway.client.credentials import Credentials
@@ -50,7 +50,7 @@ def node_security(
     *,
     tokens_file: Path | None,
     **http_tls: Path | None,
-) -> tuple[Gate, ServerTls | None]:
+) -> tuple[Authenticator, ServerTls | None]:
     """The tokens and TLS settings of a node's HTTP port.
 
     Raises:
@@ -59,4 +59,4 @@ def node_security(
     tls = server_tls(**http_tls)
     peers = Peers(node_id, secret, server_tls_credentials(**http_tls))
     is_exposed = not http.is_loopback and http_tls["http_tls_client_ca"] is None
-    return Gate(tokens_file, peers, is_exposed=is_exposed), tls
+    return Authenticator(tokens_file, peers, is_exposed=is_exposed), tls

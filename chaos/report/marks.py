@@ -13,10 +13,10 @@ from typing import NamedTuple
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.report import chart
 from quorate.chaos.report.markup import Html, join, tag
-from quorate.gateway.schema.problems import KINDS
+from quorate.gateway.schema.problems import PROBLEM_TYPES
 
 # Error codes that are caused by the task's state, not by a failure of the node.
-ANSWERS = frozenset(code for code, each in KINDS.items() if each.status in (404, 409, 410))
+ANSWERS = frozenset(code for code, each in PROBLEM_TYPES.items() if each.status in (404, 409, 410))
 SUBMIT, READ, CANCEL, OTHER = "submit", "read", "cancel", "other"
 _KINDS = {"submit": SUBMIT, "task": READ, "cancel": CANCEL}
 _SHAPES = {  # SVG paths relative to the mark's centre.

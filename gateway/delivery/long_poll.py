@@ -38,7 +38,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLe
 from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.leases import leases_fitting
-from quorate.gateway.delivery.notifier import Bell, Watching
+from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
@@ -97,11 +97,11 @@ class Known(NamedTuple):
 class Polls:
     """The long polls of this node. Each worker has one poll at a time; further polls wait."""
 
-    def __init__(self, replica: Replica, watching: Watching) -> None:
+    def __init__(self, replica: Replica, notifier: Notifier) -> None:
         self._replica = replica
-        self._watching = watching
+        self._notifier = notifier
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._running: dict[str, tuple[str | None, Bell]] = {}
+        self._running: dict[str, tuple[str | None, Wakeup]] = {}
         self._remembered: OrderedDict[str, Known] = OrderedDict()
         self._cleanups = Cleanups()
 
@@ -147,17 +147,17 @@ class Polls:
         if unseen := await self._unseen(worker_id, wanted, seconds):
             return unseen
         poll = await self._next_poll(worker_id, wanted.slots, seconds)
-        with self._watching.worker_leasing(worker_id) as bell:
-            self._running[worker_id] = (wanted.request_id, bell)
+        with self._notifier.worker_leasing(worker_id) as wakeup:
+            self._running[worker_id] = (wanted.request_id, wakeup)
             try:
-                given = await self._run(poll, bell, until)
+                given = await self._run(poll, wakeup, until)
             finally:
                 del self._running[worker_id]
         tokens = frozenset(lease.token for lease in given.reply)
         self._remember(worker_id, Known(wanted.request_id, tokens))
         return given
 
-    async def _run(self, poll: Poll, bell: Bell, until: float) -> Given:
+    async def _run(self, poll: Poll, wakeup: Wakeup, until: float) -> Given:
         closing: asyncio.Task[Given] | None = None
         try:
             # Suspects are leased at the end of a log entry, so the offer must outlast its entry.
@@ -167,7 +167,7 @@ class Polls:
                 if len(offered.reply) >= poll.slots:
                     return offered
                 if not offered.reply:
-                    await self._wait(poll.worker_id, bell, until)
+                    await self._wait(poll.worker_id, wakeup, until)
             # Keep the asyncio task that closes the poll. If this request is cancelled, `_give_back`
             # needs its result, because closing the poll a second time would return no leases.
             closing = asyncio.create_task(self._close(poll))
@@ -176,11 +176,11 @@ class Polls:
             self._cleanups.start(poll.worker_id, self._give_back(poll, closing))
             raise
 
-    async def _wait(self, worker_id: str, bell: Bell, until: float) -> None:
-        """Wait until *bell* rings, and keep the worker's session alive meanwhile."""
+    async def _wait(self, worker_id: str, wakeup: Wakeup, until: float) -> None:
+        """Wait for *wakeup*, and keep the worker's session alive meanwhile."""
         keeping = asyncio.create_task(self._keep(worker_id))
         try:
-            await bell.wait(until)
+            await wakeup.wait(until)
         finally:
             keeping.cancel()
             await asyncio.gather(keeping, return_exceptions=True)
@@ -284,10 +284,10 @@ class Polls:
 
         A client repeats a request only after it has disconnected, so nobody waits for that poll.
         """
-        running_id, bell = self._running.get(worker_id, (None, None))
-        if bell is None or request_id is None or running_id != request_id:
+        running_id, wakeup = self._running.get(worker_id, (None, None))
+        if wakeup is None or request_id is None or running_id != request_id:
             return False
-        bell.ring()
+        wakeup.wake()
         return True
 
     async def _give_back(self, poll: Poll, closing: asyncio.Task[Given] | None) -> None:

@@ -33,7 +33,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLe
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire import frames
@@ -56,7 +56,7 @@ class Offering(NamedTuple):
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
 
 
-class Pushing:
+class Pusher:
     """Tracks which leases one worker knows about, and pushes changes to that worker."""
 
     def __init__(self, replica: Replica, worker_id: str, outbox: Outbox) -> None:
@@ -81,10 +81,10 @@ class Pushing:
         """
         if tokens is not None:
             self._known = dict.fromkeys(tokens)
-        self.ring()
+        self.wake()
 
-    def hear(self, event: Event) -> None:
-        """Handle an event of the worker (`notifier.Listener`)."""
+    def on_event(self, event: Event) -> None:
+        """Handle an event of the worker (`notifier.Subscriber`)."""
         kind = event.kind
         if kind == "leased":
             self._woken.set()
@@ -104,14 +104,14 @@ class Pushing:
             return
         self._woken.set()
 
-    def ring(self) -> None:
-        """Compare the worker's leases with the state (`notifier.Listener`)."""
+    def wake(self) -> None:
+        """Compare the worker's leases with the state (`notifier.Subscriber`)."""
         self._is_behind = True
         self._woken.set()
 
-    async def run(self, watching: Watching) -> None:
+    async def run(self, notifier: Notifier) -> None:
         """Push changes to the worker until its session ends or this coroutine is cancelled."""
-        with watching.telling(self._worker_id, self):
+        with notifier.subscribed(self._worker_id, self):
             while self._gone is None:
                 await self._woken.wait()
                 self._woken.clear()
@@ -203,16 +203,16 @@ class Session:
         self.worker_id = worker_id
         self.outbox = outbox
         self.epoch = epoch
-        self.pushing: Pushing | None = None  # Set once an offer is accepted.
-        self.task: asyncio.Task[None] | None = None  # Runs `pushing`.
+        self.pusher: Pusher | None = None  # Set once an offer is accepted.
+        self.task: asyncio.Task[None] | None = None  # Runs `pusher`.
 
 
 class Sessions:
     """The sessions of this node. Each worker has one, which uses its newest connection."""
 
-    def __init__(self, replica: Replica, watching: Watching) -> None:
+    def __init__(self, replica: Replica, notifier: Notifier) -> None:
         self._replica = replica
-        self._watching = watching
+        self._notifier = notifier
         self._by_worker: dict[str, Session] = {}
         self._cleanups = Cleanups()
         self._withdrawing: dict[str, int] = {}  # The epoch to withdraw, by worker.
@@ -237,7 +237,7 @@ class Sessions:
         former = self._by_worker.get(worker_id)
         session = self._session(worker_id, offering.epoch, outbox)
         tokens = offering.lease_tokens
-        if tokens is None and session.pushing is None:
+        if tokens is None and session.pusher is None:
             tokens = ()  # The worker did not list its leases, so send it all of them.
         try:
             index = await self._commit(worker_id, offering, tokens, timeout_seconds)
@@ -252,7 +252,7 @@ class Sessions:
                 self._forget(session)
             raise
         except asyncio.CancelledError:  # The offer may still be committed.
-            if self._by_worker.get(worker_id) is session and session.pushing is None:
+            if self._by_worker.get(worker_id) is session and session.pusher is None:
                 self._end(session)
             raise
         if self._by_worker.get(worker_id) is not session:
@@ -311,11 +311,11 @@ class Sessions:
         return accepted(await self._replica.propose(command, timeout_seconds=seconds)).index
 
     def _push(self, session: Session, tokens: tuple[int, ...] | None) -> None:
-        if session.pushing is None:
-            session.pushing = Pushing(self._replica, session.worker_id, session.outbox)
-            session.task = asyncio.create_task(session.pushing.run(self._watching))
+        if session.pusher is None:
+            session.pusher = Pusher(self._replica, session.worker_id, session.outbox)
+            session.task = asyncio.create_task(session.pusher.run(self._notifier))
             session.task.add_done_callback(_note_failure)
-        session.pushing.restate(tokens)
+        session.pusher.restate(tokens)
 
     def _end(self, session: Session) -> None:
         self._forget(session)
@@ -346,8 +346,8 @@ class Sessions:
             del self._withdrawing[worker_id]
 
 
-def _note_failure(pushing: asyncio.Task[None]) -> None:
-    if not pushing.cancelled() and (error := pushing.exception()):
+def _note_failure(pusher: asyncio.Task[None]) -> None:
+    if not pusher.cancelled() and (error := pusher.exception()):
         _log.error("pushing tasks to a worker failed", exc_info=error)
 
 

@@ -18,7 +18,7 @@ from aiohttp import web
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.openapi import document_of
-from quorate.gateway.schema.problems import KINDS
+from quorate.gateway.schema.problems import PROBLEM_TYPES
 
 _STYLE = """
 :root { color-scheme: light dark; --line: color-mix(in srgb, currentColor 18%, transparent); }
@@ -85,9 +85,9 @@ def _operations(paths: Mapping[str, Any]) -> Iterable[tuple[str, str, Mapping[st
 
 
 def _call(method: str, path: str, operation: Mapping[str, Any]) -> str:
-    anchor, says = escape(operation["operationId"]), escape(operation["summary"])
+    anchor, summary = escape(operation["operationId"]), escape(operation["summary"])
     title = f'<h3 id="{anchor}"><b>{method}</b> <code>{escape(path)}</code></h3>'
-    parts = [f"{title}<p>{says}</p>"]
+    parts = [f"{title}<p>{summary}</p>"]
     if operation["parameters"]:
         rows = [
             (each["name"], each["in"], _limits(each["schema"]), each.get("description", ""))
@@ -139,7 +139,7 @@ def _problems() -> str:
     rows = "".join(
         f'<tr id="{code}"><td>{kind.status}</td><td><code>{code}</code></td>'
         f"<td>{escape(kind.title)}.</td></tr>"
-        for code, kind in KINDS.items()
+        for code, kind in PROBLEM_TYPES.items()
     )
     return f'<div class="table"><table><tr><th>status<th>code<th>meaning</tr>{rows}</table></div>'
 

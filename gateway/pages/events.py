@@ -27,7 +27,7 @@ from quorate.gateway.resources.searches import QUEUE
 from quorate.gateway.resources.task_options import check_name
 from quorate.gateway.schema import field_types, positions
 from quorate.gateway.schema.fields import Field
-from quorate.gateway.schema.positions import Place
+from quorate.gateway.schema.positions import ClusterPosition
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import STALE, query_shape
 from quorate.gateway.schema.resource import OWN_QUEUES, stream
@@ -60,13 +60,13 @@ class EventFilter(NamedTuple):
         return event.queue is not None and self.caller.may_use(event.queue)
 
 
-def event(happened: Event, mark: str) -> dict[str, object]:
+def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
     """Convert the event *happened* to its API form. Fields that do not apply are null.
 
-    *mark* identifies the cluster. `time` is cluster time, in milliseconds.
+    `time` is cluster time, in milliseconds.
     """
     return {
-        "position": positions.written(happened.position, mark),
+        "position": positions.written(happened.position, cluster_prefix),
         "index": happened.index,
         "term": happened.term,
         "time": happened.time_ms,
@@ -85,20 +85,20 @@ def event(happened: Event, mark: str) -> dict[str, object]:
 
 
 @lru_cache(maxsize=FRAMES_REMEMBERED_MAX)
-def frame(happened: Event, mark: str) -> bytes:
+def frame(happened: Event, cluster_prefix: str) -> bytes:
     """Encode *happened* as a server-sent event."""
-    members = event(happened, mark)
+    members = event(happened, cluster_prefix)
     content = json.dumps(members, ensure_ascii=False, separators=(",", ":"))
     written = f"id: {members['position']}\nevent: {happened.kind}\ndata: {content}\n\n"
     return written.encode("utf-8", "replace")
 
 
-def position_frame(position: Position, mark: str) -> bytes:
+def position_frame(position: Position, cluster_prefix: str) -> bytes:
     """Move the reader's `Last-Event-ID` to *position* without showing an event.
 
     A block without data is not an event, but readers keep its id (HTML standard, §9.2.6).
     """
-    return f"id: {positions.written(position, mark)}\n\n".encode()
+    return f"id: {positions.written(position, cluster_prefix)}\n\n".encode()
 
 
 LAST_SEEN = "Last-Event-ID"
@@ -142,14 +142,14 @@ EVENTS = query_shape(*_FILTERS.values(), KIND, FROM, LAST_EVENT_ID)
 
 def asked(
     query: Mapping[str, object], headers: Mapping[str, str]
-) -> tuple[Place | From, EventFilter]:
+) -> tuple[ClusterPosition | From, EventFilter]:
     """Read the starting point and the filters.
 
     Raises:
         Problem: 422, naming each invalid parameter.
     """
     members = EVENTS.read(query)
-    after: Place | From = members.get(LAST_EVENT_ID, members[FROM])
+    after: ClusterPosition | From = members.get(LAST_EVENT_ID, members[FROM])
     # The header takes precedence over the query. When a browser reconnects, it reuses the original
     # URL with its outdated position, and sends the current position in the header.
     seen = headers.get(LAST_SEEN, "")
@@ -251,7 +251,7 @@ class _EventStream:
             except TimeoutError:
                 continue
             except EventsLost as lost:
-                await self._write(_lost_frame(lost, self._service.mark))
+                await self._write(_lost_frame(lost, self._service.cluster_prefix))
                 return
             if events:
                 await self._send_events(events)
@@ -259,49 +259,53 @@ class _EventStream:
 
     async def _send_events(self, events: list[Event]) -> None:
         self._reached = events[-1].position
-        mark = self._service.mark
-        frames = [frame(event, mark) for event in events if self._wanted.has(event)]
+        cluster_prefix = self._service.cluster_prefix
+        frames = [frame(event, cluster_prefix) for event in events if self._wanted.has(event)]
         if frames:
             await self._write(b"".join(frames))
 
     def _position_frame(self) -> bytes:
-        return position_frame(self._reached, self._service.mark)
+        return position_frame(self._reached, self._service.cluster_prefix)
 
     async def _write(self, frames: bytes) -> None:
         await streams.send(self._request, self._response, frames)
         self._keep_alive_at = self._loop.time() + KEEP_ALIVE_SECONDS
 
 
-async def _opened(service: Service, after: Place | From) -> Watch:
+async def _opened(service: Service, after: ClusterPosition | From) -> Watch:
     """Start to watch the events after *after*.
 
     Raises:
         Problem: 410 if these events are no longer kept, or the position is from another cluster.
     """
-    if isinstance(after, Place) and not after.is_of(service.mark):
+    if isinstance(after, ClusterPosition) and not after.is_of(service.cluster_prefix):
         span = (await service.read(GetEventSpan(), STALE)).value
-        raise _gone("the position belongs to another cluster", span.oldest, service.mark)
+        raise _gone("the position belongs to another cluster", span.oldest, service.cluster_prefix)
     try:
-        return service.replica.watch(after.position if isinstance(after, Place) else after)
+        return service.replica.watch(
+            after.position if isinstance(after, ClusterPosition) else after
+        )
     except EventsLost as lost:
-        raise _lost(lost, service.mark) from None
+        raise _lost(lost, service.cluster_prefix) from None
 
 
-def _lost(lost: EventsLost, mark: str) -> Problem:
-    return _gone("the requested events are no longer kept", lost.oldest, mark)
+def _lost(lost: EventsLost, cluster_prefix: str) -> Problem:
+    return _gone("the requested events are no longer kept", lost.oldest, cluster_prefix)
 
 
-def _gone(what: str, oldest: Position, mark: str) -> Problem:
-    place = positions.written(oldest, mark)
+def _gone(what: str, oldest: Position, cluster_prefix: str) -> Problem:
+    place = positions.written(oldest, cluster_prefix)
     return Problem(
         "events_gone", f"{what}; events after {place} are available", members={"oldest": place}
     )
 
 
-def _lost_frame(lost: EventsLost, mark: str) -> bytes:
+def _lost_frame(lost: EventsLost, cluster_prefix: str) -> bytes:
     """Encode the final event for a client that fell too far behind.
 
     The event's data is the same as the body of a 410 response.
     """
-    content = json.dumps(_lost(lost, mark).body(), ensure_ascii=False, separators=(",", ":"))
+    content = json.dumps(
+        _lost(lost, cluster_prefix).body(), ensure_ascii=False, separators=(",", ":")
+    )
     return f"event: lost\ndata: {content}\n\n".encode()

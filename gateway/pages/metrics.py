@@ -21,11 +21,11 @@ from quorate.gateway.access.roles import READ
 from quorate.gateway.resources.catalogue import RESOURCES
 from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
 from quorate.gateway.schema.resource import ALL_QUEUES, stream
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import header_of
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.service import Service
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 
 @stream("/metrics", "text/plain", roles=READ, scope=ALL_QUEUES)
@@ -37,7 +37,7 @@ async def scrape(request: web.Request, service: Service) -> web.StreamResponse:
         *_gateway_metrics(service),
     ]
     encode, content_type = exposition.choose_encoder(header_of(request))
-    body = await aside(lambda: encode(_registry(families)))
+    body = await run_on_thread(lambda: encode(_registry(families)))
     return web.Response(body=body, headers={"Content-Type": content_type})
 
 
@@ -147,17 +147,19 @@ async def _state_metrics(service: Service) -> list[Metric]:
     count the replayed tasks a second time.
     """
     readers = [read for resource in RESOURCES for read in resource.metrics_readers]
-    return list(chain(*await turns.each(lambda read: read(service), readers)))
+    return list(chain(*await time_slices.each(lambda read: read(service), readers)))
 
 
 def _gateway_metrics(service: Service) -> Iterator[Metric]:
     """Events, requests and delays on this node since it started."""
     measures = service.measures
-    yield counters("events", "Task and worker events by kind.", "kind", service.watching.told)
+    yield counters(
+        "events", "Task and worker events by kind.", "kind", service.notifier.event_counts
+    )
     yield counter(
         "tasks_evicted",
         "Finished tasks that were removed before their retention was over, to free memory.",
-        service.watching.evictions.count,
+        service.notifier.evictions.count,
     )
     yield gauge("event_readers", "Clients that are reading /events.", len(service.readers))
     yield from _response_metrics(measures)
@@ -194,9 +196,9 @@ def _response_metrics(measures: Measures) -> Iterator[Metric]:
     )
 
 
-def _histogram(name: str, says: str, measured: Distribution) -> Metric:
+def _histogram(name: str, description: str, measured: Distribution) -> Metric:
     return HistogramMetricFamily(
-        f"quorate_{name}", says, buckets=_buckets(measured), sum_value=measured.sum_seconds
+        f"quorate_{name}", description, buckets=_buckets(measured), sum_value=measured.sum_seconds
     )
 
 

@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.roles import READ
 from quorate.gateway.schema import timestamps
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 PATH = "/dashboard/reports"
 META = "quorate-report"  # The name of the `meta` element that has the summary.
@@ -49,14 +49,16 @@ class Summary(NamedTuple):
     gap_seconds: float | None  # The longest time without an acknowledged write.
 
 
-def add_reports(app: web.Application, folder: Path | None, gate: Gate) -> None:
+def add_reports(app: web.Application, folder: Path | None, authenticator: Authenticator) -> None:
     """Serve the reports in *folder*. Without a folder, the list is empty."""
 
     async def list_reports(request: web.Request) -> web.Response:
-        gate.admit(request, READ)
-        found = [] if folder is None else await aside(lambda: list(_reports(folder)))
-        if not gate.is_open:
-            found = [{**each, "key": gate.peers.link_key(str(each["file"]))} for each in found]
+        authenticator.admit(request, READ)
+        found = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))
+        if not authenticator.is_open:
+            found = [
+                {**each, "key": authenticator.peers.link_key(str(each["file"]))} for each in found
+            ]
         return web.json_response(
             {"folder": _path_of(folder), "reports": found}, headers={"Cache-Control": "no-store"}
         )
@@ -64,10 +66,10 @@ def add_reports(app: web.Application, folder: Path | None, gate: Gate) -> None:
     async def send(request: web.Request) -> web.StreamResponse:
         file = request.match_info["file"]
         key = request.query.get("key", "").encode("utf-8", "replace")
-        if not hmac.compare_digest(key, gate.peers.link_key(file).encode()):
-            gate.admit(request, READ)
+        if not hmac.compare_digest(key, authenticator.peers.link_key(file).encode()):
+            authenticator.admit(request, READ)
         # Only listed reports are served, not other files in the folder or outside of it.
-        listed = [] if folder is None else await aside(lambda: list(_reports(folder)))
+        listed = [] if folder is None else await run_on_thread(lambda: list(_reports(folder)))
         if folder is None or all(report["file"] != file for report in listed):
             raise web.HTTPNotFound
         return web.FileResponse(folder / file, headers=_HEADERS)

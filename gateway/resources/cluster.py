@@ -42,13 +42,13 @@ from quorate.gateway.schema.responses import (
     one_of,
 )
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Call
 from quorate.gateway.server.history import HistoryResponse
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.ids import wall_ms
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 _ADDRESS = r"(\[[0-9A-Fa-f:.]{2,45}\]|[^\s:/\[\]]{1,253}):[0-9]{1,5}"
 _PORT_MAX = 65_535
@@ -283,9 +283,9 @@ async def get_cluster_log(call: Call, query: Members) -> Reply[LogPageResponse]:
         limit=queries.limit_of(query),
         has_events=has_events,
     )
-    shown = await turns.each(
+    shown = await time_slices.each(
         lambda view: _shown_entry(view, replica.commit_seconds(view.index), has_events=has_events),
-        await aside(raw.views),
+        await run_on_thread(raw.views),
     )
     return Reply({"entries": shown, "first": raw.first, "last": raw.last})
 
@@ -480,13 +480,13 @@ class ReadinessResponse(TypedDict):
 @resource.get("/access", roles=ALL, scope=OWN_QUEUES)
 async def get_access(call: Call) -> Reply[AccessResponse]:
     """Get the name and permissions of the caller's token."""
-    caller, gate = current_caller(), call.service.gate
+    caller, authenticator = current_caller(), call.service.authenticator
     shown: AccessResponse = {
-        "needs_token": not gate.is_open,
+        "needs_token": not authenticator.is_open,
         "name": None if caller is None else caller.name,
         "roles": [role.value for role in ALL if caller is None or role in caller.roles],
         "queues": None if caller is None or caller.queues is None else list(caller.queues),
-        "warning": gate.warning,
+        "warning": authenticator.warning,
     }
     return Reply(shown)
 

@@ -23,7 +23,7 @@ from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.schema.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, members_of
 from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Call
 from quorate.gateway.wire.ids import new_id
 
@@ -61,7 +61,7 @@ async def list_dead_letters(
     answered = await searches.page(
         call.service, lambda limit: replace(query, limit=limit), query.limit, reading
     )
-    tasks = await turns.each(shown_task, answered.value.tasks)
+    tasks = await time_slices.each(shown_task, answered.value.tasks)
     total, following = answered.value.total, PAGING.written(answered.value.next)
     return Reply(
         {"total": total, "tasks": tasks, "count": len(tasks), "next": following},

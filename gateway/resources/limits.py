@@ -54,7 +54,7 @@ SETTINGS = Shape(
 
 def _settings_of(body: Body) -> LimitSettings:
     members = SETTINGS.read(body.value)
-    if not members.has_mistakes and members[CONCURRENCY] is None and members[RATE] is None:
+    if not members.has_errors and members[CONCURRENCY] is None and members[RATE] is None:
         members.refuse("", "give concurrency, rate, or both")
     members.close()
     return LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER]))

@@ -57,7 +57,7 @@ from quorate.gateway.schema.responses import (
     schema_of,
 )
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
@@ -171,7 +171,7 @@ async def list_queues(call: Call, page: PageRequest[str]) -> Reply[QueuePageResp
     count = fitting_count(map(_bytes_max, answered.value.queues))
     if count < len(answered.value.queues):
         answered = await call.service.read(ListQueues(count, page.cursor), page.reading)
-    queues = await turns.each(lambda view: _shown(call.service, view), answered.value.queues)
+    queues = await time_slices.each(lambda view: _shown(call.service, view), answered.value.queues)
     return Reply(
         {"queues": queues, "count": len(queues), "next": PAGING.written(answered.value.next)},
         headers=read_headers(answered, page.reading),

@@ -63,12 +63,12 @@ from quorate.gateway.schema.responses import (
     one_of,
 )
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.encoding import Stored, decode_stored, is_same
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 SCHEDULES = Feature("schedules", SCHEDULES_FROM)
 
@@ -235,7 +235,7 @@ def _put_of(body: Body) -> _Put:
 
 
 def _check_timing(members: Members) -> None:
-    if members.has_mistakes:
+    if members.has_errors:
         return
     if members.has(CRON) == members.has(EVERY):
         members.refuse("", "give either cron or every")
@@ -496,14 +496,14 @@ def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSched
 
 async def _shown(view: ScheduleView) -> ScheduleResponse:
     if _is_unplanned(view):
-        return await aside(_schedule, view)
+        return await run_on_thread(_schedule, view)
     return _schedule(view)
 
 
 async def _all_shown(views: Sequence[ScheduleView]) -> list[ScheduleResponse]:
     shown = []
     for view in views:
-        await turns.next_step()
+        await time_slices.next_step()
         shown.append(await _shown(view))
     return shown
 

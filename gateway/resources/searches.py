@@ -44,7 +44,7 @@ from quorate.gateway.schema.resource import LOCATION, OWN_QUEUES, Resource, Rout
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
 from quorate.gateway.schema.responses import Count, Cursor, Id, Keywords, Named, Reply, Time
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import BodyParser, Call
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.ids import new_id, wall_ms
@@ -245,7 +245,7 @@ async def list_tasks(call: Call, listing: tuple[ListTasks, Reading]) -> Reply[Ta
     """List tasks, newest first."""
     query, reading = listing
     answered = await _found(call.service, query, reading)
-    tasks = await turns.each(shown_task, answered.value.tasks)
+    tasks = await time_slices.each(shown_task, answered.value.tasks)
     return Reply(
         {"tasks": tasks, "count": len(tasks), "next": PAGING.written(answered.value.next)},
         headers=read_headers(answered, reading),
@@ -382,7 +382,7 @@ def _action_shape(name: str, *statuses: TaskStatus) -> Shape:
     The body must contain either filters or `all`.
     """
     status = field_types.one_of({status.value: status for status in statuses})
-    fields = (Field(STATUS.name, status, STATUS.says), *_MEMBERS)
+    fields = (Field(STATUS.name, status, STATUS.description), *_MEMBERS)
     some = {"anyOf": [{"required": [field.name]} for field in fields]}
     rule: Schema = {
         "oneOf": [
@@ -398,7 +398,7 @@ def _action_of(members: Members, kind: OperationKind) -> _Action:
     wanted = _filter_of(members)
     if members[ALL] and wanted != ANY_TASK:
         members.refuse(ALL.name, "cannot be combined with filters")
-    elif not members[ALL] and wanted == ANY_TASK and not members.has_mistakes:
+    elif not members[ALL] and wanted == ANY_TASK and not members.has_errors:
         members.refuse("", 'give at least one filter, or "all": true for all tasks')
     members.close()
     if kind is OperationKind.RETRY and wanted.status is None:

@@ -26,7 +26,7 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.frames import Called, Told, packed_reply
+from quorate.gateway.wire.frames import Called, ClientFrame, packed_reply
 
 # The outcome of one call: its encoded reply, or an error. None means that the call must be run
 # again on its own, outside the group.
@@ -51,7 +51,7 @@ def is_enabled(service: Service) -> bool:
     return not is_limited and active() is None and service.rules >= _GROUPS_FROM
 
 
-def fits(frame: Told) -> bool:
+def fits(frame: ClientFrame) -> bool:
     """Whether *frame* is a `submit` call with no options other than `prefer: return=minimal`."""
     return type(frame) is Called and frame.name == "submit" and frame.extras == _EXTRAS
 

@@ -79,7 +79,6 @@ class Option(Field[T]):
             is_returned: whether responses show the option with its task.
         """
         super().__init__(name, check, description, default=default)
-        self.description = description
         self.since = since
         self.needs = needs
         self.show = show

@@ -66,7 +66,7 @@ from quorate.gateway.server.calls import Body, BodyParser, Call, Handler
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import decode_stored, is_same
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import Spans
@@ -234,7 +234,7 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
         if problem.code != Refusal.ID_CONFLICT:
             raise
         existing = [(await service.read(GetTask(new.id), STALE)).value for new in tasks]
-        as_known = await aside(_as_known, tasks, existing)
+        as_known = await run_on_thread(_as_known, tasks, existing)
         if as_known == tasks:
             raise
     return await service.propose(Submit(as_known))
@@ -339,7 +339,7 @@ async def list_task_events(call: Call, task_id: str, reading: Reading) -> Reply[
     answered = await call.service.read(GetTimeline(task_id), reading)
     headers = read_headers(answered, reading)
     timeline = known(answered.value, "task", task_id, headers)
-    events = _shown_events(timeline, call.service.mark)
+    events = _shown_events(timeline, call.service.cluster_prefix)
     return Reply(
         {"events": events, "count": len(events), "dropped": timeline.dropped}, headers=headers
     )
@@ -419,23 +419,23 @@ async def _task_when_ended(
     call: Call, task_id: str, wait_seconds: float, reading: Reading
 ) -> Answered[TaskView | None]:
     until = asyncio.get_running_loop().time() + wait_seconds
-    with call.service.watching.task_ending(task_id) as bell:
+    with call.service.notifier.task_ending(task_id) as wakeup:
         answered = await call.service.read(GetTask(task_id), reading)
         if wait_seconds == 0 or answered.value is None or answered.value.status.is_final:
             return answered
         async with call.service.while_visible(GetTask(task_id), unknown_task(task_id)):
-            await bell.wait(until)
+            await wakeup.wait(until)
         # Read the task again even after a timeout, so that the response shows the current progress.
         # The first read was as fresh as requested, and this one is at least as new.
-        since = Reading(Consistency.STALE, max(answered.index, bell.index))
+        since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
         return await call.service.read(GetTask(task_id), since)
 
 
-def _shown_events(view: TaskTimeline, mark: str) -> list[_TaskEvent]:
-    """A task's events, as `/events` sends them; *mark* identifies the cluster."""
+def _shown_events(view: TaskTimeline, cluster_prefix: str) -> list[_TaskEvent]:
+    """A task's events, as `/events` sends them."""
     return [
         {
-            "position": None if position is None else positions.written(position, mark),
+            "position": None if position is None else positions.written(position, cluster_prefix),
             "index": entry.index,
             "term": entry.term,
             "time": entry.time_ms,
@@ -453,7 +453,7 @@ def _shown_events(view: TaskTimeline, mark: str) -> list[_TaskEvent]:
 async def _received_by(service: Service, task_id: str, index: int) -> str | None:
     """The node that got the request; None if this node no longer has the log entry."""
     try:
-        entries = await aside(service.replica.entries(index, limit=1).views)
+        entries = await run_on_thread(service.replica.entries(index, limit=1).views)
     except EntriesGone:
         return None
     for command in (command for entry in entries for command in entry.commands):

@@ -67,7 +67,7 @@ from quorate.gateway.schema.responses import (
     one_of,
 )
 from quorate.gateway.schema.retry_safety import RetrySafety
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.calls import Body, BodyParser, Call, FrameCall
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.ids import new_id
@@ -195,7 +195,7 @@ class Registration(NamedTuple):
 
 
 def registration_of(
-    body: object, standard: SubmitDefaults, *, node: str, rules: int = 0
+    body: object, defaults: SubmitDefaults, *, node: str, rules: int = 0
 ) -> Registration:
     """The session and type options that a worker registers."""
     members = REGISTRATION.parse(body)
@@ -216,7 +216,7 @@ def registration_of(
     named = members.get(OPTIONS, None)
     if named is None:
         return Registration(session, None)
-    options = tuple(type_options_of(type_, each, standard, rules) for type_, each in named.items())
+    options = tuple(type_options_of(type_, each, defaults, rules) for type_, each in named.items())
     return Registration(session, SetTypeOptions(types, options))
 
 
@@ -310,7 +310,7 @@ class DrainingResponse(SuccessResponse):
 async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageResponse]:
     """List workers. Lost workers stay listed for an hour."""
     answered = await call.service.read(ListWorkers(page.limit, page.cursor), page.reading)
-    workers = await turns.each(_shown, answered.value.workers)
+    workers = await time_slices.each(_shown, answered.value.workers)
     return Reply(
         {"workers": workers, "count": len(workers), "next": PAGING.written(answered.value.next)},
         headers=read_headers(answered, page.reading),

@@ -23,13 +23,21 @@ _NAME_SHOWN_MAX = 64  # Error messages truncate unknown field names to this leng
 class Field(Generic[T_co]):
     """One field of an object: its name, rule, description and default."""
 
-    __slots__ = ("check", "default", "has_default", "is_required", "name", "says", "standard")
+    __slots__ = (
+        "check",
+        "default",
+        "default_value",
+        "description",
+        "has_default",
+        "is_required",
+        "name",
+    )
 
     def __init__(
         self,
         name: str,
         check: Check[T_co],
-        says: str,
+        description: str,
         *,
         is_required: bool = False,
         default: object = None,
@@ -37,12 +45,12 @@ class Field(Generic[T_co]):
         """*default* is written as a client would write it; None means that there is no default."""
         self.name = name
         self.check = check
-        self.says = says
+        self.description = description
         self.is_required = is_required
         self.default = default
         self.has_default = default is not None
         # The value of an omitted field; None if there is no default.
-        self.standard: Any = check(default) if self.has_default else None
+        self.default_value: Any = check(default) if self.has_default else None
 
 
 class Shape:
@@ -171,7 +179,7 @@ class Members:
 
     def __getitem__(self, field: Field[T]) -> T:
         """The field's value. An omitted field gives its default, or None if it has no default."""
-        value: T = self.values.get(field.name, field.standard)
+        value: T = self.values.get(field.name, field.default_value)
         return value
 
     def get(self, field: Field[T], default: D) -> T | D:
@@ -191,7 +199,7 @@ class Members:
         self.errors.append((name, message))
 
     @property
-    def has_mistakes(self) -> bool:
+    def has_errors(self) -> bool:
         """Whether there is any error."""
         return bool(self.errors)
 
@@ -215,5 +223,5 @@ class Members:
 
 
 def _described(field: Field[Any]) -> Schema:
-    described = {**field.check.schema, "description": field.says}
+    described = {**field.check.schema, "description": field.description}
     return described | ({"default": field.default} if field.has_default else {})

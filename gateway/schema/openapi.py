@@ -17,7 +17,7 @@ from quorate.gateway.schema import queries, responses
 from quorate.gateway.schema.bulk import LINES, VALUES_MAX
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Shape
-from quorate.gateway.schema.problems import CONTENT_TYPE, KINDS
+from quorate.gateway.schema.problems import CONTENT_TYPE, PROBLEM_TYPES
 from quorate.gateway.schema.resource import Route, Stream
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX
@@ -68,8 +68,8 @@ def document_of(routes: Sequence[Route], streams: Iterable[Stream]) -> Mapping[s
         paths[route.path][route.method.lower()] = _operation(route)
     for stream in streams:
         paths[stream.path]["get"] = _stream(stream)
-    for path, says, media in _STATIC:
-        paths[path]["get"] = _page(path, says, {"200": _content(media)})
+    for path, summary, media in _STATIC:
+        paths[path]["get"] = _page(path, summary, {"200": _content(media)})
     paths[PATH]["get"] = _connect()
     return {
         "openapi": OPENAPI,
@@ -80,7 +80,7 @@ def document_of(routes: Sequence[Route], streams: Iterable[Stream]) -> Mapping[s
 
 
 def _problem_codes(route: Route) -> tuple[str, ...]:
-    """Every problem code that a route can respond with, in the order of `KINDS`."""
+    """Every problem code that a route can respond with, in the order of `PROBLEM_TYPES`."""
     codes = {*_ALWAYS, *_NEGOTIATED, *route.problems, *(_JUDGED if route.roles else ())}
     if route.query.shape.fields or route.method != "GET":
         codes.add("invalid")
@@ -90,7 +90,7 @@ def _problem_codes(route: Route) -> tuple[str, ...]:
         codes.update(_READING)
     if route.body is not None:
         codes.update(_WITH_BODY)
-    return tuple(sorted(codes, key=list(KINDS).index))
+    return tuple(sorted(codes, key=list(PROBLEM_TYPES).index))
 
 
 def _operation(route: Route) -> dict[str, Any]:
@@ -117,7 +117,7 @@ def _stream(stream: Stream) -> dict[str, Any]:
     codes = {*_ALWAYS, *_NEGOTIATED, *_JUDGED, *stream.problems}
     if stream.query.fields:
         codes.add("invalid")
-    refused = _refused(code for code in KINDS if code in codes)
+    refused = _refused(code for code in PROBLEM_TYPES if code in codes)
     page = _page(stream.path, stream.summary, {"200": _content(stream.media)} | refused)
     about = {
         "parameters": _query_parameters(stream.query),
@@ -127,10 +127,10 @@ def _stream(stream: Stream) -> dict[str, Any]:
 
 
 def _connect() -> dict[str, Any]:
-    says = f"Open a WebSocket (subprotocol {PROTOCOL}) for calls and pushed tasks."
+    summary = f"Open a WebSocket (subprotocol {PROTOCOL}) for calls and pushed tasks."
     switched = {"101": {"description": "The connection is now a WebSocket."}}
     codes = (*_ALWAYS, "unauthorized", "forbidden_origin", "upgrade_required")
-    return _page(PATH, says, switched | _refused(codes)) | {"security": _security(ALL)}
+    return _page(PATH, summary, switched | _refused(codes)) | {"security": _security(ALL)}
 
 
 def _security(roles: Roles) -> list[dict[str, list[str]]]:
@@ -143,10 +143,10 @@ def _security(roles: Roles) -> list[dict[str, list[str]]]:
     return [{}, *needed] if roles else []
 
 
-def _page(path: str, says: str, answers: Mapping[str, Any]) -> dict[str, Any]:
+def _page(path: str, summary: str, answers: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "operationId": re.sub(r"[./]", "_", path.strip("/")) or "dashboard",
-        "summary": says,
+        "summary": summary,
         "tags": [_NODE_TAG],
         "parameters": [],
         "responses": dict(answers),
@@ -179,7 +179,7 @@ def parameter(field: Field[Any], place: str) -> dict[str, Any]:
     """Describe *field* as a parameter in the "query" or in a "header"."""
     default = {"default": field.default} if field.has_default else {}
     schema = {**field.check.schema, **default}
-    return {"name": field.name, "in": place, "description": field.says, "schema": schema}
+    return {"name": field.name, "in": place, "description": field.description, "schema": schema}
 
 
 def _body(shape: Shape, *, is_bulk: bool) -> Schema:
@@ -222,11 +222,11 @@ def _refused(codes: Iterable[str], *, but: Iterable[int] = ()) -> dict[str, Any]
     """The error responses, grouped by status."""
     by_status: dict[int, list[str]] = defaultdict(list)
     for code in codes:
-        by_status[KINDS[code].status].append(code)
+        by_status[PROBLEM_TYPES[code].status].append(code)
     content = {CONTENT_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
     return {
         str(status): {
-            "description": " ".join(f"`{code}`: {KINDS[code].title}." for code in listed),
+            "description": " ".join(f"`{code}`: {PROBLEM_TYPES[code].title}." for code in listed),
             "content": content,
         }
         for status, listed in by_status.items()
@@ -256,7 +256,7 @@ def _problem() -> Schema:
         "title": text,
         "status": {"type": "integer"},
         "detail": text,
-        "code": {"type": "string", "enum": list(KINDS)},
+        "code": {"type": "string", "enum": list(PROBLEM_TYPES)},
         "error": {**text, "description": "Same as `detail`, for clients that read only `error`."},
         "errors": {
             "type": "array",

@@ -1,7 +1,7 @@
 """Event positions for clients: opaque strings that are the same on every node of a cluster.
 
 The format has a version, so that it can be extended. A position contains a prefix of the cluster's
-id, called the mark. A node can therefore refuse a position that comes from another cluster.
+id. A node can therefore refuse a position that comes from another cluster.
 """
 
 from __future__ import annotations
@@ -14,42 +14,42 @@ from quorate.cluster.state_machine.events import Position
 from quorate.gateway.schema import field_types
 
 _VERSION = "1"
-_MARK_CHARACTERS = 6
-_NO_MARK = "0" * _MARK_CHARACTERS
+_PREFIX_CHARACTERS = 6
+_NO_PREFIX = "0" * _PREFIX_CHARACTERS
 _PATTERN = re.compile(
-    rf"{_VERSION}-([0-9a-f]{{{_MARK_CHARACTERS}}})-([0-9a-f]{{1,15}})-([0-9a-f]{{1,8}})", re.ASCII
+    rf"{_VERSION}-([0-9a-f]{{{_PREFIX_CHARACTERS}}})-([0-9a-f]{{1,15}})-([0-9a-f]{{1,8}})", re.ASCII
 )
 
 
-class Place(NamedTuple):
-    """An event's position, plus a prefix of its cluster's id (`mark`)."""
+class ClusterPosition(NamedTuple):
+    """An event's position, plus a prefix of its cluster's id."""
 
-    mark: str
+    cluster_prefix: str
     position: Position
 
-    def is_of(self, mark: str) -> bool:
-        """Whether this position is from the cluster with *mark*. `START` is always accepted."""
-        return self.mark == mark or self.position == START
+    def is_of(self, cluster_prefix: str) -> bool:
+        """Whether this position is from the cluster with this prefix. `START` always is."""
+        return self.cluster_prefix == cluster_prefix or self.position == START
 
 
-def mark_of(cluster_id: str) -> str:
+def prefix_of(cluster_id: str) -> str:
     """Return the prefix of the cluster id that event positions contain.
 
     The prefix is all zeros if the cluster has not formed yet.
     """
-    return cluster_id[:_MARK_CHARACTERS] or _NO_MARK
+    return cluster_id[:_PREFIX_CHARACTERS] or _NO_PREFIX
 
 
-def written(position: Position, mark: str) -> str:
+def written(position: Position, cluster_prefix: str) -> str:
     """The position as text, as in an event's `id:`."""
-    return f"{_VERSION}-{mark}-{position.index:x}-{position.offset:x}"
+    return f"{_VERSION}-{cluster_prefix}-{position.index:x}-{position.offset:x}"
 
 
-def _read(value: object) -> Place:
+def _read(value: object) -> ClusterPosition:
     found = _PATTERN.fullmatch(value) if isinstance(value, str) else None
     if found is None:
         raise field_types.refused("must be the `id:` of an event")
-    return Place(found[1], Position(int(found[2], 16), int(found[3], 16)))
+    return ClusterPosition(found[1], Position(int(found[2], 16), int(found[3], 16)))
 
 
 check = field_types.Check(_read, {"type": "string", "pattern": f"^{_PATTERN.pattern}$"})

@@ -1,6 +1,6 @@
 """Problems: how refusals and failures are reported to clients (RFC 9457).
 
-The table `KINDS` has the status and title of each problem code; nothing else in the gateway sets
+`PROBLEM_TYPES` has the status and title of each problem code; nothing else in the gateway sets
 the status of an error. The field `error` repeats `detail`, for clients that read only `error`.
 """
 
@@ -32,64 +32,66 @@ RETRY_LATER = {"Retry-After": "1"}  # One second is roughly how long an election
 UPGRADE = {"Upgrade": "websocket", "Connection": "Upgrade"}  # RFC 9110, §15.5.22.
 
 
-class Kind(NamedTuple):
+class ProblemType(NamedTuple):
     """The status and title of all problems with one code."""
 
     status: int
     title: str
 
 
-KINDS: Mapping[str, Kind] = {
-    "undecodable": Kind(400, "The body cannot be decoded"),
-    "bad_request": Kind(400, "Malformed HTTP request"),
-    "unauthorized": Kind(401, "A valid token is needed"),
-    "forbidden": Kind(403, "The token does not allow this"),
-    "forbidden_host": Kind(403, "The Host header is not allowed"),
-    "forbidden_origin": Kind(403, "Requests from other sites' web pages are not allowed"),
-    "not_found": Kind(404, "Path or call not found"),
-    "task_unknown": Kind(404, "Task not found"),
-    "worker_unknown": Kind(404, "Worker not found"),
-    "member_unknown": Kind(404, "Cluster member not found"),
-    "operation_unknown": Kind(404, "Operation not found"),
-    "schedule_unknown": Kind(404, "Schedule not found"),
-    "limit_unknown": Kind(404, "Limit not found"),
-    "method_not_allowed": Kind(405, "Method not allowed"),
-    "not_acceptable": Kind(406, "No supported format matches the Accept header"),
-    "request_timeout": Kind(408, "The request body did not arrive in time"),
-    "lease_lost": Kind(409, "The lease is no longer valid"),
-    "id_conflict": Kind(409, "The id is already in use"),
-    "not_cancellable": Kind(409, "The task has already ended"),
-    "not_retryable": Kind(409, "Only failed, cancelled or expired tasks can be retried"),
-    "not_removable": Kind(409, "The task is not a dead letter"),
-    "idempotency_conflict": Kind(409, "The idempotency key was used with a different body"),
-    "operation_conflict": Kind(409, "The id is in use by another operation"),
-    "change_refused": Kind(409, "Cluster change rejected"),
-    "upgrade_pending": Kind(409, "The cluster has not been upgraded yet"),
-    "offer_superseded": Kind(409, "The worker has made a newer offer"),
-    "worker_lost": Kind(410, "The worker's session has ended"),
-    "events_gone": Kind(410, "The events after this position are not available"),
-    "entries_gone": Kind(410, "The log entries are no longer kept"),
-    "too_large": Kind(413, "Size limit exceeded"),
-    "unsupported_media_type": Kind(415, "The format of the body is not supported"),
-    "expectation_failed": Kind(417, "The Expect header is not supported"),
-    "invalid": Kind(422, "Invalid fields in the request"),
-    "upgrade_required": Kind(426, "This path accepts only WebSocket connections"),
-    "cluster_full": Kind(429, "The memory quota for tasks is used up"),
-    "idempotency_full": Kind(429, "Too many idempotency keys are remembered"),
-    "operations_full": Kind(429, "Too many unfinished operations"),
-    "queue_full": Kind(429, "The queue has reached its maximum length"),
-    "queues_full": Kind(429, "Too many queues are paused or have settings"),
-    "schedules_full": Kind(429, "Too many schedules"),
-    "limits_full": Kind(429, "Too many limits"),
-    "overloaded": Kind(429, "The node is overloaded"),
-    "backup_failed": Kind(500, "The node could not write the backup"),
-    "internal": Kind(500, "Internal error"),
-    "starting": Kind(503, "The node is starting; the request was not executed"),
-    "stopping": Kind(503, "The node is stopping; the request was not executed"),
-    "connections_full": Kind(503, "Too many clients; the request was not executed"),
-    "no_quorum": Kind(503, "The cluster has no quorum; the request was not executed"),
-    "not_caught_up": Kind(503, "This node has not applied the requested index yet"),
-    "outcome_unknown": Kind(504, "The request may have been executed; repeat it with the same id"),
+PROBLEM_TYPES: Mapping[str, ProblemType] = {
+    "undecodable": ProblemType(400, "The body cannot be decoded"),
+    "bad_request": ProblemType(400, "Malformed HTTP request"),
+    "unauthorized": ProblemType(401, "A valid token is needed"),
+    "forbidden": ProblemType(403, "The token does not allow this"),
+    "forbidden_host": ProblemType(403, "The Host header is not allowed"),
+    "forbidden_origin": ProblemType(403, "Requests from other sites' web pages are not allowed"),
+    "not_found": ProblemType(404, "Path or call not found"),
+    "task_unknown": ProblemType(404, "Task not found"),
+    "worker_unknown": ProblemType(404, "Worker not found"),
+    "member_unknown": ProblemType(404, "Cluster member not found"),
+    "operation_unknown": ProblemType(404, "Operation not found"),
+    "schedule_unknown": ProblemType(404, "Schedule not found"),
+    "limit_unknown": ProblemType(404, "Limit not found"),
+    "method_not_allowed": ProblemType(405, "Method not allowed"),
+    "not_acceptable": ProblemType(406, "No supported format matches the Accept header"),
+    "request_timeout": ProblemType(408, "The request body did not arrive in time"),
+    "lease_lost": ProblemType(409, "The lease is no longer valid"),
+    "id_conflict": ProblemType(409, "The id is already in use"),
+    "not_cancellable": ProblemType(409, "The task has already ended"),
+    "not_retryable": ProblemType(409, "Only failed, cancelled or expired tasks can be retried"),
+    "not_removable": ProblemType(409, "The task is not a dead letter"),
+    "idempotency_conflict": ProblemType(409, "The idempotency key was used with a different body"),
+    "operation_conflict": ProblemType(409, "The id is in use by another operation"),
+    "change_refused": ProblemType(409, "Cluster change rejected"),
+    "upgrade_pending": ProblemType(409, "The cluster has not been upgraded yet"),
+    "offer_superseded": ProblemType(409, "The worker has made a newer offer"),
+    "worker_lost": ProblemType(410, "The worker's session has ended"),
+    "events_gone": ProblemType(410, "The events after this position are not available"),
+    "entries_gone": ProblemType(410, "The log entries are no longer kept"),
+    "too_large": ProblemType(413, "Size limit exceeded"),
+    "unsupported_media_type": ProblemType(415, "The format of the body is not supported"),
+    "expectation_failed": ProblemType(417, "The Expect header is not supported"),
+    "invalid": ProblemType(422, "Invalid fields in the request"),
+    "upgrade_required": ProblemType(426, "This path accepts only WebSocket connections"),
+    "cluster_full": ProblemType(429, "The memory quota for tasks is used up"),
+    "idempotency_full": ProblemType(429, "Too many idempotency keys are remembered"),
+    "operations_full": ProblemType(429, "Too many unfinished operations"),
+    "queue_full": ProblemType(429, "The queue has reached its maximum length"),
+    "queues_full": ProblemType(429, "Too many queues are paused or have settings"),
+    "schedules_full": ProblemType(429, "Too many schedules"),
+    "limits_full": ProblemType(429, "Too many limits"),
+    "overloaded": ProblemType(429, "The node is overloaded"),
+    "backup_failed": ProblemType(500, "The node could not write the backup"),
+    "internal": ProblemType(500, "Internal error"),
+    "starting": ProblemType(503, "The node is starting; the request was not executed"),
+    "stopping": ProblemType(503, "The node is stopping; the request was not executed"),
+    "connections_full": ProblemType(503, "Too many clients; the request was not executed"),
+    "no_quorum": ProblemType(503, "The cluster has no quorum; the request was not executed"),
+    "not_caught_up": ProblemType(503, "This node has not applied the requested index yet"),
+    "outcome_unknown": ProblemType(
+        504, "The request may have been executed; repeat it with the same id"
+    ),
 }
 _BY_STATUS = {
     404: "not_found",
@@ -97,7 +99,9 @@ _BY_STATUS = {
     413: "too_large",
     417: "expectation_failed",
 }
-_RETRIED_LATER = tuple(code for code, kind in KINDS.items() if kind.status in (429, 503))
+_RETRIED_LATER = tuple(
+    code for code, problem_type in PROBLEM_TYPES.items() if problem_type.status in (429, 503)
+)
 
 
 class FieldError(NamedTuple):
@@ -133,13 +137,13 @@ class Problem(Exception):
     @property
     def status(self) -> int:
         """The HTTP status for this problem's error code."""
-        return KINDS[self.code].status
+        return PROBLEM_TYPES[self.code].status
 
     def body(self) -> dict[str, object]:
         """The problem as an object; `error` repeats the detail for simple clients."""
         members: dict[str, object] = {
             "type": f"/docs#{self.code}",
-            "title": KINDS[self.code].title,
+            "title": PROBLEM_TYPES[self.code].title,
             "status": self.status,
             "detail": self.detail,
             "code": self.code,
@@ -235,5 +239,5 @@ def _unexpected() -> Problem:
 
 
 def _code_of(refusal: Refusal) -> str:
-    # A test checks that `KINDS` has an entry for every refusal of the state machine.
+    # A test checks that `PROBLEM_TYPES` has an entry for every refusal of the state machine.
     return str(refusal)

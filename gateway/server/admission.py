@@ -4,8 +4,8 @@
 descriptors and memory for its own work. A client beyond the limit gets an error response, and is
 then disconnected.
 
-`Turns` limits how many requests start in one iteration of the event loop. If hundreds started at
-once, a leader's heartbeats would be late, and the other nodes could elect a new leader.
+`StartLimit` limits how many requests start in one iteration of the event loop. If hundreds started
+at once, a leader's heartbeats would be late, and the other nodes could elect a new leader.
 
 `check_origin` refuses requests from other sites' web pages, which must not control a node. Browsers
 do not prevent such requests: a page may send a cross-site write without a CORS preflight if the
@@ -120,7 +120,7 @@ def _packed(problem: Problem) -> bytes:
     return "\r\n".join((*lines, "", "")).encode() + body
 
 
-class Turns:
+class StartLimit:
     """Counts the requests that have started in the current iteration of the event loop."""
 
     def __init__(self) -> None:

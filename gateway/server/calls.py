@@ -28,7 +28,7 @@ from quorate.gateway.server.bodies import bodies
 from quorate.gateway.server.service import Service, limited_to
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
 from quorate.gateway.wire.frames import HEADERS, Called
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside, free_gradually
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.gateway.wire.send_buffer import Outbox
 
 if TYPE_CHECKING:
@@ -154,9 +154,9 @@ class HttpCall(Call):
             if not content and may_be_omitted:
                 return parse(Body({}, _WRITTEN_IN[media], self))
             if len(content) > INLINE_BYTES_MAX or parser.is_slow:
-                return await aside(self._parsed, content, media, parser)
+                return await run_on_thread(self._parsed, content, media, parser)
             body = self._body_of(content, media, many)
-            return await aside(parse, body) if _is_long(body, many) else parse(body)
+            return await run_on_thread(parse, body) if _is_long(body, many) else parse(body)
 
     def _parsed(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
         body = self._body_of(content, media, parser.many)
@@ -315,7 +315,7 @@ class FrameCall(Call):
     async def parse(self, parser: BodyParser[T]) -> T:
         body = Body(self._body, _MSGPACK, self)
         if self._is_large or parser.is_slow or (parser.many and _is_long(body, parser.many)):
-            return await aside(parser.parse, body)
+            return await run_on_thread(parser.parse, body)
         return parser.parse(body)
 
 

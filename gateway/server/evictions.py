@@ -19,7 +19,7 @@ class Evictions:
         self.count = 0
         self._warns_next_ms = 0
 
-    def hear(self, removals: Iterable[Event]) -> None:
+    def on_event(self, removals: Iterable[Event]) -> None:
         """Count the evictions among these `removed` events."""
         evicted = [event for event in removals if event.error == "evicted"]
         self.count += len(evicted)

@@ -19,7 +19,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.status import ClusterStatus
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema import timestamps
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE
 from quorate.gateway.schema.responses import Count, Seconds, Time
@@ -159,14 +159,14 @@ class Recorder:
     """Records the history of one node."""
 
     def __init__(
-        self, replica: Replica, watching: Watching, *, clock_ms: Callable[[], int] = wall_ms
+        self, replica: Replica, notifier: Notifier, *, clock_ms: Callable[[], int] = wall_ms
     ) -> None:
         self.history = History(Mark(clock_ms(), "node_started", replica.node_id))
         self._replica = replica
-        self._watching = watching
+        self._notifier = notifier
         self._clock_ms = clock_ms
         self._number = clock_ms() // STEP_MS
-        self._told = self._counts()
+        self._counted = self._counts()
         # Copies of the histogram of disk syncs, one from the start of each recent step.
         self._syncs = deque([replica.sync_seconds.copy()], maxlen=RATE_STEPS)
         self._flows: deque[Counter[tuple[str | None, str]]] = deque(maxlen=RATE_STEPS)
@@ -201,7 +201,7 @@ class Recorder:
             self.history.mark(Mark(now_ms, kind, node))
         number = now_ms // STEP_MS
         if number > self._number:
-            self._flows.append(self._watching.take_flows())
+            self._flows.append(self._notifier.take_flows())
             self._syncs.append(self._replica.sync_seconds.copy())
             self.history.add(number - 1, await self._step(now_ms))
             self._number = number
@@ -217,7 +217,7 @@ class Recorder:
 
     def _changes(self, status: ClusterStatus) -> Iterable[tuple[str, str]]:
         """Yield `(kind, node)` for each cluster event since the last call, as `Mark` needs them."""
-        elections = self._watching.told["leader_changed"]
+        elections = self._notifier.event_counts["leader_changed"]
         if elections != self._elections and status.leader:
             self._elections = elections
             yield "leader_changed", status.leader
@@ -233,8 +233,8 @@ class Recorder:
                 self._reachable[member.id] = member.is_reachable
 
     async def _step(self, now_ms: int) -> Step:
-        before, self._told = self._told, self._counts()
-        submitted, completed, failed, retrying = map(sub, self._told, before)
+        before, self._counted = self._counted, self._counts()
+        submitted, completed, failed, retrying = map(sub, self._counted, before)
         answered = await self._replica.read(
             ListQueues(LIST_LIMIT_MAX), consistency=STALE.consistency
         )
@@ -246,7 +246,7 @@ class Recorder:
         return Step(submitted, completed, failed, retrying, sum(waiting.values()), oldest_seconds)
 
     def _counts(self) -> list[int]:
-        return [self._watching.told[kind] for kind in _COUNTED]
+        return [self._notifier.event_counts[kind] for kind in _COUNTED]
 
 
 def _unix_ms(written: str) -> int:

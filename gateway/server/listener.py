@@ -23,7 +23,7 @@ from quorate.gateway.access.tls import ServerTls
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
-from quorate.gateway.server.admission import ConnectionLimit, Turns, check_origin
+from quorate.gateway.server.admission import ConnectionLimit, StartLimit, check_origin
 from quorate.gateway.server.bodies import Arriving, bodies
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
@@ -82,13 +82,13 @@ async def receive(socket: web.WebSocketResponse, counted: Arriving) -> WSMessage
         counted.dropped(_CONTROL_HEADER_BYTES + len(message.data))
 
 
-class Listener(web.Server):
+class HttpServer(web.Server):
     """Creates the protocol object of each connection."""
 
     limit: ConnectionLimit
 
     @classmethod
-    def instead_of(cls, server: web.Server, limit: ConnectionLimit) -> Listener:
+    def instead_of(cls, server: web.Server, limit: ConnectionLimit) -> HttpServer:
         """Return a copy of aiohttp's *server* with this module's limits and error handling."""
         listener = cls(
             _expecting(server.request_handler),
@@ -183,7 +183,7 @@ SHUTDOWN_SECONDS = 10.0  # How long open requests may take at shutdown; proposal
 LINGER_SECONDS = 0.5  # How long a stopping server still answers requests of connected clients.
 LINGER_LOOK_SECONDS = 0.02  # Pause between two checks for open connections.
 
-Answerer = Callable[[web.Request], Awaitable[web.StreamResponse]]
+HttpHandler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -195,7 +195,7 @@ class Edge:
     end_connections: Callable[[web.Application], Awaitable[None]]  # Ends streams and WebSockets.
     note_problem: Callable[[str], None]  # Called with the code of each problem sent.
     allowed_hosts: Collection[str] = ()  # See `check_origin`.
-    turns: Turns = field(default_factory=Turns)
+    starts: StartLimit = field(default_factory=StartLimit)
 
 
 EDGE = web.AppKey("edge", Edge)
@@ -266,7 +266,7 @@ class _Runner(web.AppRunner):
         self._limit = limit
 
     async def _make_server(self) -> web.Server:
-        return Listener.instead_of(await super()._make_server(), self._limit)
+        return HttpServer.instead_of(await super()._make_server(), self._limit)
 
     async def cleanup(self) -> None:
         if self.renewing is not None:
@@ -297,7 +297,7 @@ _http_log.addFilter(_is_logged)
 
 
 @web.middleware
-async def problems_told(request: web.Request, handler: Answerer) -> web.StreamResponse:
+async def answer_problems(request: web.Request, handler: HttpHandler) -> web.StreamResponse:
     """Turn every error into a problem response. Unexpected errors become a 500 and are logged."""
     limit = _connection_of(request).limit
     answer = streams.reconnecting(request, await _answer(request, handler, limit))
@@ -307,12 +307,12 @@ async def problems_told(request: web.Request, handler: Answerer) -> web.StreamRe
 
 
 async def _answer(
-    request: web.Request, handler: Answerer, limit: ConnectionLimit
+    request: web.Request, handler: HttpHandler, limit: ConnectionLimit
 ) -> web.StreamResponse:
     edge = request.app[EDGE]
     try:
         limit.check(request)
-        await edge.turns.wait()
+        await edge.starts.wait()
         check_origin(request, edge.allowed_hosts)
         return await handler(request)
     except web.HTTPException as refusal:

@@ -33,7 +33,7 @@ class Measures:
         """Count an error response that was sent over HTTP or a WebSocket."""
         self.problems[code] += 1
 
-    async def feel_lag(self) -> None:
+    async def measure_lag(self) -> None:
         """Record, until cancelled, how late the event loop runs a timer."""
         loop = asyncio.get_running_loop()
         while True:

@@ -11,7 +11,7 @@ import contextlib
 
 from quorate.cluster.errors import NoQuorum, NotCaughtUp, Overloaded
 from quorate.cluster.replica import Replica
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 
 CHECK_SECONDS = 2.0  # Pause between two checks.
 # The time limit for each of a check's two steps: reaching a leader, and catching up.
@@ -24,11 +24,11 @@ BEHIND_SECONDS = 10.0
 class Readiness:
     """How far this node is behind, for `/readyz` and `/metrics`."""
 
-    def __init__(self, replica: Replica, watching: Watching) -> None:
+    def __init__(self, replica: Replica, notifier: Notifier) -> None:
         # Stays true once set. From then on, the counters in `/metrics` never decrease.
         self.has_caught_up = False
         self._replica = replica
-        self._watching = watching
+        self._notifier = notifier
         self._complete_until = float("-inf")  # All entries committed before this time are applied.
 
     async def run(self) -> None:
@@ -58,7 +58,7 @@ class Readiness:
         index = await self._replica.committed_index(timeout_seconds=ANSWER_SECONDS)
         asked_at = asyncio.get_running_loop().time()
         if not self.has_caught_up:
-            self._watching.count_after(index)
+            self._notifier.count_after(index)
         await self._replica.wait_applied(index, timeout_seconds=ANSWER_SECONDS)
         self.has_caught_up = True
         self._complete_until = asked_at

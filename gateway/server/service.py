@@ -20,20 +20,20 @@ from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
 from quorate.gateway.access import scopes
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.callers import Caller
-from quorate.gateway.access.gate import Gate
 from quorate.gateway.access.permits import current_caller, renewed_caller, while_allowed
 from quorate.gateway.access.signatures import signed
 from quorate.gateway.delivery.long_poll import Polls
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.delivery.type_options import StatedOptions
 from quorate.gateway.delivery.worker_push import Sessions
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.outcomes import accepted
-from quorate.gateway.schema.positions import mark_of
+from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
-from quorate.gateway.server import turns
+from quorate.gateway.server import time_slices
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.measurements import Measures
@@ -90,9 +90,9 @@ class Service:
     defaults: SubmitDefaults
     lease_seconds: float
     backups: BackupAge | None = None  # None if this node makes no regular backups.
-    gate: Gate = field(default_factory=Gate)
+    authenticator: Authenticator = field(default_factory=Authenticator)
     measures: Measures = field(default_factory=Measures)
-    watching: Watching = field(default_factory=Watching)
+    notifier: Notifier = field(default_factory=Notifier)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
     is_stopping: bool = False  # If true, new requests are refused.
@@ -109,12 +109,12 @@ class Service:
 
     def __post_init__(self) -> None:
         self.now = asyncio.get_running_loop().time
-        self.sessions = Sessions(self.replica, self.watching)
-        self.polls = Polls(self.replica, self.watching)
-        self.readiness = Readiness(self.replica, self.watching)
+        self.sessions = Sessions(self.replica, self.notifier)
+        self.polls = Polls(self.replica, self.notifier)
+        self.readiness = Readiness(self.replica, self.notifier)
         self.type_options = StatedOptions(self.replica)
-        self.member_views = MemberViews(self.replica, self.gate.peers)
-        self.recorder = Recorder(self.replica, self.watching)
+        self.member_views = MemberViews(self.replica, self.authenticator.peers)
+        self.recorder = Recorder(self.replica, self.notifier)
 
     @property
     def node_id(self) -> str:
@@ -122,9 +122,9 @@ class Service:
         return self.replica.node_id
 
     @property
-    def mark(self) -> str:
+    def cluster_prefix(self) -> str:
         """The prefix of the cluster's id that is included in event positions."""
-        return mark_of(self.replica.cluster_id)
+        return prefix_of(self.replica.cluster_id)
 
     @property
     def rules(self) -> int:
@@ -252,5 +252,5 @@ class Service:
     async def _answer(self, query: Query[A], reading: Reading) -> Answered[A]:
         replica = self.replica
         await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
-        await turns.next_step()
+        await time_slices.next_step()
         return replica.read_now(query)

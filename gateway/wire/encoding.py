@@ -23,7 +23,7 @@ import msgpack
 import msgspec
 
 from quorate.gateway.wire import pieces
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX, aside
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 DEPTH_MAX = 64
 INTEGER_MIN = -(1 << 63)
@@ -113,7 +113,9 @@ async def written(value: object, format_: Format) -> bytes:
     write(value, enc_hook=stored.append)
     size = sum(len(each.payload) for each in stored if each.content_type != format_)
     converting = (msgspec.Raw(each.written_in(format_)) for each in stored)
-    payloads = converting if size <= INLINE_BYTES_MAX else iter(await aside(list, converting))
+    payloads = (
+        converting if size <= INLINE_BYTES_MAX else iter(await run_on_thread(list, converting))
+    )
     return write(value, enc_hook=lambda _stored: next(payloads))
 
 

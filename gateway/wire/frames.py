@@ -149,10 +149,10 @@ def split(message: bytes) -> list[bytes]:
     return frames
 
 
-Told = Called | Unreadable | Cancelled  # What a client sends.
+ClientFrame = Called | Unreadable | Cancelled  # What a client sends.
 
 
-def read_call(frame: bytes) -> Told:
+def read_call(frame: bytes) -> ClientFrame:
     """Decode one frame from a client.
 
     Raises:
@@ -164,7 +164,7 @@ def read_call(frame: bytes) -> Told:
         return Unreadable(call_number(frame), str(error))
 
 
-def read_calls(message: bytes) -> list[Told]:
+def read_calls(message: bytes) -> list[ClientFrame]:
     """Decode all frames of a small message from a client.
 
     Raises:

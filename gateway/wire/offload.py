@@ -18,10 +18,10 @@ T = TypeVar("T")
 
 INLINE_BYTES_MAX = 64 << 10  # Larger bodies are decoded and encoded on the thread.
 
-_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway-aside")
+_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="gateway-offload")
 
 
-async def aside(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_on_thread(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run *do* on the thread, after earlier work, and return its result."""
 
     def run() -> T:

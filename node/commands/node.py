@@ -190,7 +190,7 @@ def _settings(
     bind = parse_address(raft_bind or raft_addresses[node_id])
     tls = parse_tls(tls_cert, tls_key, tls_ca)
     refuse_open_bind({"--http": http_address, "--raft-bind": bind}, is_proved=bool(secret or tls))
-    gate, https = node_security(node_id, secret, http_address, **others)
+    authenticator, https = node_security(node_id, secret, http_address, **others)
     return NodeSettings(
         replica=ReplicaSettings(
             node_id=node_id,
@@ -208,7 +208,7 @@ def _settings(
         allowed_hosts=parse_hosts(allowed_hosts),
         reports=reports,
         backups=backups,
-        gate=gate,
+        authenticator=authenticator,
         tls=https,
     )
 

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, 
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Fail
-from quorate.gateway.delivery.notifier import Bell, Watching
+from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.wire.ids import new_id
 
 QUEUE = "queuesync"
@@ -40,9 +40,9 @@ class Leading:
     Runs on the replica's event loop.
     """
 
-    def __init__(self, replica: Replica, watching: Watching, hand_out: HandOut) -> None:
+    def __init__(self, replica: Replica, notifier: Notifier, hand_out: HandOut) -> None:
         self._replica = replica
-        self._watching = watching
+        self._notifier = notifier
         self._hand_out = hand_out
 
     async def run(self) -> None:
@@ -69,11 +69,11 @@ class Leading:
 
     async def _lead(self) -> None:
         worker_id = new_id()
-        with self._watching.worker_leasing(worker_id) as bell:
+        with self._notifier.worker_leasing(worker_id) as wakeup:
             keeping = asyncio.create_task(self._keep(worker_id))
             try:
                 await self._begin(worker_id)
-                await self._hand_out_all(worker_id, bell)
+                await self._hand_out_all(worker_id, wakeup)
             finally:
                 keeping.cancel()
                 # End the session now, so that the queue need not wait for the next leader to do it.
@@ -94,7 +94,7 @@ class Leading:
                 await self._replica.propose(Leave(worker.id))
         await self._replica.propose(Offer(worker_id, 1, 1, is_standing=True))
 
-    async def _hand_out_all(self, worker_id: str, bell: Bell) -> None:
+    async def _hand_out_all(self, worker_id: str, wakeup: Wakeup) -> None:
         """Pass on each new lease, until this peer loses leadership or its session ends."""
         loop = asyncio.get_running_loop()
         newest = 0
@@ -103,7 +103,7 @@ class Leading:
                 if lease.token > newest:
                     newest = lease.token
                     await self._consider(lease)
-            await bell.wait(loop.time() + LOOK_SECONDS)
+            await wakeup.wait(loop.time() + LOOK_SECONDS)
 
     async def _consider(self, lease: Lease) -> None:
         task = self._replica.machine.answer(GetTask(lease.task_id))

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
-from quorate.gateway.delivery.notifier import Bell, Watching
+from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address
 from quorate.node.queuesync.leader import QUEUE, Leading
@@ -39,15 +39,15 @@ class SharedQueue:
     def __init__(self, replica: Replica, hand_out: Callable[[Request], None]) -> None:
         self._replica = replica
         self._hand_out = hand_out
-        self._watching = Watching()
-        self._leading = Leading(replica, self._watching, self._lease)
+        self._notifier = Notifier()
+        self._leading = Leading(replica, self._notifier, self._lease)
         self._asked: dict[str, Request] = {}  # Unanswered requests from this peer's clients.
         self._is_closed = False
 
     async def run(self) -> None:
         """Follow the cluster's events, and hand out requests while leading, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._watching.run(self._replica))
+            group.create_task(self._notifier.run(self._replica))
             group.create_task(self._leading.run())
 
     async def ask(self, request: Request) -> Answer:
@@ -59,9 +59,9 @@ class SharedQueue:
         """
         self._asked[request.id] = request
         try:
-            with self._watching.task_ending(request.id) as bell:
+            with self._notifier.task_ending(request.id) as wakeup:
                 await self._submit(request)
-                return await self._answer(request.id, bell)
+                return await self._answer(request.id, wakeup)
         finally:
             # A retry with the same id may have replaced this entry.
             if self._asked.get(request.id) is request:
@@ -89,7 +89,7 @@ class SharedQueue:
     def close(self) -> None:
         """Make all current and later calls of `ask` raise AskLater."""
         self._is_closed = True
-        self._watching.close()
+        self._notifier.close()
 
     async def _submit(self, request: Request) -> None:
         task = NewTask.of(
@@ -109,7 +109,7 @@ class SharedQueue:
             is_known = reply.refusal is Refusal.ID_CONFLICT
             raise (AnotherRequest if is_known else AskLater)(reply.detail)
 
-    async def _answer(self, task_id: str, bell: Bell) -> Answer:
+    async def _answer(self, task_id: str, wakeup: Wakeup) -> Answer:
         clock = asyncio.get_running_loop()
         heard_at = clock.time()
         while not self._is_closed:
@@ -118,7 +118,7 @@ class SharedQueue:
                 raise AskLater(f"request {task_id} was deleted before it was answered")
             if task.status.is_final:
                 return _answer_of(task)
-            await bell.wait(clock.time() + _LOOK_SECONDS)
+            await wakeup.wait(clock.time() + _LOOK_SECONDS)
             if self._replica.status().has_quorum:
                 heard_at = clock.time()
             elif clock.time() - heard_at > QUORUM_SECONDS:

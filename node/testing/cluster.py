@@ -21,7 +21,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
@@ -135,13 +135,13 @@ class MemoryCluster:
 
     def __init__(self, *, tokens_file: Path | None = None) -> None:
         """With a *tokens_file*, clients and workers need tokens, as with a real node."""
-        self._gate = Gate(tokens_file)
+        self._authenticator = Authenticator(tokens_file)
         self._portal = Portal("quorate-cluster")
         self._workers: list[tuple[TaskWorker, asyncio.Task[None]]] = []
 
     def __enter__(self) -> Self:
         try:
-            self._replica, self._gateway = self._portal.run(_start(self._gate))
+            self._replica, self._gateway = self._portal.run(_start(self._authenticator))
         except BaseException:
             self._portal.close(_nothing())
             raise
@@ -194,8 +194,8 @@ class MemoryCluster:
             self._replica.free_state()
 
 
-async def _start(gate: Gate) -> tuple[Replica, web.AppRunner]:
-    app = create_app(defaults=SubmitDefaults(), gate=gate)
+async def _start(authenticator: Authenticator) -> tuple[Replica, web.AppRunner]:
+    app = create_app(defaults=SubmitDefaults(), authenticator=authenticator)
     gateway = await serve(app, HOST, 0)
     settings = ReplicaSettings(
         node_id="node1", members={"node1": f"{HOST}:0"}, data=Path("memory"), http=HOST

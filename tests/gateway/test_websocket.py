@@ -17,7 +17,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.client.connection import AnswerLost, Connection, Unreachable
 from quorate.gateway.resources.catalogue import ROUTES
-from quorate.gateway.schema.problems import KINDS
+from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.websocket import LEAVE_SECONDS
 from quorate.gateway.websocket_calls import CALLS_MAX
 from quorate.gateway.wire.frames import PROTOCOL
@@ -88,7 +88,7 @@ async def test_a_wrong_call_is_answered_with_the_problem_that_http_gives(
 ) -> None:
     status, problem = await ask(connection, name, **members)
 
-    assert (status, problem["code"]) == (KINDS[code].status, code)
+    assert (status, problem["code"]) == (PROBLEM_TYPES[code].status, code)
     assert problem["detail"] == problem["error"] != ""
 
 

@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from quorate.cluster.replica import Replica
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.peers import Peers
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
@@ -26,7 +26,7 @@ class Guarded(NamedTuple):
     """A node with tokens, and its file of tokens."""
 
     url: str
-    gate: Gate
+    authenticator: Authenticator
     path: Path
 
     def issue(self, name: str, roles: Sequence[str], queues: Sequence[str] = ()) -> str:
@@ -34,14 +34,14 @@ class Guarded(NamedTuple):
         token = new_token()
         lines = described(token_of(name, digest_of(token), roles, queues))
         self.path.write_text(f"{self.path.read_text()}{lines}\n\n")
-        self.gate.refresh()
+        self.authenticator.refresh()
         return token
 
     def revoke(self, name: str) -> None:
         """Remove the tokens of this name from the file."""
         kept = [each for each in self.path.read_text().split("\n\n") if f'"{name}"' not in each]
         self.path.write_text("\n\n".join(kept))
-        self.gate.refresh()
+        self.authenticator.refresh()
 
     def change(self, token: str, roles: Sequence[str], queues: Sequence[str] = ()) -> None:
         """Give a token other rights."""
@@ -50,7 +50,7 @@ class Guarded(NamedTuple):
         place = next(place for place, each in enumerate(entries) if digest.hex() in each)
         entries[place] = described(token_of(f"changed-{place}", digest, roles, queues))
         self.path.write_text("\n\n".join(entries))
-        self.gate.refresh()
+        self.authenticator.refresh()
 
 
 def bearer(token: str) -> dict[str, str]:
@@ -64,11 +64,11 @@ async def guarded(
 ) -> AsyncIterator[Guarded]:
     path = tmp_path_factory.mktemp("tokens") / "tokens.toml"
     path.write_text("")
-    gate = Gate(path, Peers("node1", SECRET))
-    app = create_app(defaults=SubmitDefaults(), gate=gate)
+    authenticator = Authenticator(path, Peers("node1", SECRET))
+    app = create_app(defaults=SubmitDefaults(), authenticator=authenticator)
     runner = await serve(app, "127.0.0.1", 0)
     open_app(app, replica)
-    yield Guarded(f"http://127.0.0.1:{runner.addresses[0][1]}", gate, path)
+    yield Guarded(f"http://127.0.0.1:{runner.addresses[0][1]}", authenticator, path)
     await runner.cleanup()
 
 

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.credentials import Credentials
@@ -191,7 +191,7 @@ async def test_a_type_that_moves_during_a_submission_takes_no_task_along(guarded
         stack.push_async_callback(node.stop)
         await node.propose(RaiseVersion(NEWEST_VERSION))
         credentials = Credentials(guarded.issue("mover", ["submit"], ["default"]))
-        app = create_app(defaults=SubmitDefaults(), gate=Gate(guarded.path))
+        app = create_app(defaults=SubmitDefaults(), authenticator=Authenticator(guarded.path))
         runner = await serve(app, "127.0.0.1", 0)
         stack.push_async_callback(runner.cleanup)
         open_app(app, node)

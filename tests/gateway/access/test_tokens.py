@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate.cluster.errors import ConfigurationError
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import (
     TOKENS_MAX,
@@ -85,10 +85,10 @@ def test_a_node_does_not_start_with_a_broken_file(tmp_path: Path) -> None:
     path = tmp_path / "tokens.toml"
 
     with pytest.raises(ConfigurationError, match=r"--tokens-file .*No such file"):
-        Gate(path)
+        Authenticator(path)
     path.write_bytes(b"\xff")
     with pytest.raises(ConfigurationError, match="is not UTF-8"):
-        Gate(path)
+        Authenticator(path)
 
 
 def test_a_broken_change_keeps_the_old_tokens_and_is_logged(
@@ -97,11 +97,11 @@ def test_a_broken_change_keeps_the_old_tokens_and_is_logged(
     caplog.set_level(logging.INFO)
     path = tmp_path / "tokens.toml"
     path.write_text(VALID)
-    gate = Gate(path)
+    authenticator = Authenticator(path)
 
     path.write_text(VALID + "[[token")
-    gate.refresh()
-    gate.refresh()
+    authenticator.refresh()
+    authenticator.refresh()
 
     assert [(record.levelname, record.message.partition(": ")[2]) for record in caplog.records] == [
         ("ERROR", caplog.records[0].message.partition(": ")[2])
@@ -109,6 +109,6 @@ def test_a_broken_change_keeps_the_old_tokens_and_is_logged(
     assert "the former content is still used" in caplog.text
 
     path.write_text("")
-    gate.refresh()
+    authenticator.refresh()
 
     assert caplog.records[-1].message == "--tokens-file was read again"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.gateway.access.gate import Gate
+from quorate.gateway.access.authenticator import Authenticator
 
 
 @pytest.mark.parametrize("is_exposed", [True, False])
@@ -15,7 +15,7 @@ def test_only_a_node_that_others_can_reach_without_tokens_warns(
 ) -> None:
     (tmp_path / "tokens.toml").write_text("")
 
-    warning = Gate(is_exposed=is_exposed).warning
+    warning = Authenticator(is_exposed=is_exposed).warning
 
     assert (warning is not None and "--tokens-file" in warning) is is_exposed
-    assert Gate(tmp_path / "tokens.toml", is_exposed=is_exposed).warning is None
+    assert Authenticator(tmp_path / "tokens.toml", is_exposed=is_exposed).warning is None

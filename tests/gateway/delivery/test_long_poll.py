@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLe
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.wire.ids import new_id
 
@@ -27,9 +27,9 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 @pytest_asyncio.fixture(loop_scope="module")
 async def polls(replica: Replica) -> AsyncIterator[Polls]:
     """The long polls of a gateway, with the reader that notifies them of events."""
-    watching = Watching()
-    reader = asyncio.create_task(watching.run(replica))
-    yield Polls(replica, watching)
+    notifier = Notifier()
+    reader = asyncio.create_task(notifier.run(replica))
+    yield Polls(replica, notifier)
     reader.cancel()
     await asyncio.gather(reader, return_exceptions=True)
 
@@ -141,60 +141,60 @@ async def test_a_turn_that_does_not_come_in_time_is_no_error(
 
 
 async def test_a_bell_rings_for_its_own_task_and_only_at_its_end() -> None:
-    watching = Watching()
+    notifier = Notifier()
 
-    with watching.task_ending("a") as bell:
-        watching.dispatch(Event(1, 0, 1, 0, "leased", task_id="a", status="processing"))
-        watching.dispatch(Event(2, 0, 1, 0, "completed", task_id="b", status="completed"))
-        assert not await bell.wait(0)
-        watching.dispatch(Event(3, 0, 1, 0, "completed", task_id="a", status="completed"))
-        assert await bell.wait(float("inf"))
+    with notifier.task_ending("a") as wakeup:
+        notifier.dispatch(Event(1, 0, 1, 0, "leased", task_id="a", status="processing"))
+        notifier.dispatch(Event(2, 0, 1, 0, "completed", task_id="b", status="completed"))
+        assert not await wakeup.wait(0)
+        notifier.dispatch(Event(3, 0, 1, 0, "completed", task_id="a", status="completed"))
+        assert await wakeup.wait(float("inf"))
 
-    assert bell.index == 3
+    assert wakeup.index == 3
 
 
 async def test_a_stopping_node_rings_every_bell_and_those_hung_up_later() -> None:
-    watching = Watching()
+    notifier = Notifier()
 
-    with watching.task_ending("a") as early:
-        watching.close()
-        with watching.worker_leasing("w") as late:
+    with notifier.task_ending("a") as early:
+        notifier.close()
+        with notifier.worker_leasing("w") as late:
             assert await early.wait(float("inf"))
             assert await late.wait(float("inf"))
 
 
 class Failing:
-    """A listener that raises an exception."""
+    """A subscriber that raises an exception."""
 
     def __init__(self) -> None:
         self.failed = asyncio.Event()
 
-    def hear(self, _event: Event) -> None:
+    def on_event(self, _event: Event) -> None:
         """Raise an exception."""
         self.failed.set()
         raise ZeroDivisionError
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """Do nothing."""
 
 
-async def test_a_listener_that_fails_leaves_nobody_else_waiting(
+async def test_a_subscriber_that_fails_leaves_nobody_else_waiting(
     replica: Replica, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    watching = Watching()
-    reader = asyncio.create_task(watching.run(replica))
+    notifier = Notifier()
+    reader = asyncio.create_task(notifier.run(replica))
     worker_id, task = new_id(), task_in(queue)
     failing = Failing()
-    with watching.telling(worker_id, failing):
+    with notifier.subscribed(worker_id, failing):
         await asyncio.sleep(0)  # Let the reader start.
         await replica.propose(Register(worker_id, "w", (queue,), (), (), 1, "node1"))
         await asyncio.wait_for(failing.failed.wait(), 10)
-    with watching.task_ending(task.id) as bell:
+    with notifier.task_ending(task.id) as wakeup:
         await replica.propose(Submit((task,)))
         await replica.propose(Cancel(task.id))
-        rang = await bell.wait(asyncio.get_running_loop().time() + 10)
+        is_woken = await wakeup.wait(asyncio.get_running_loop().time() + 10)
     reader.cancel()
     await asyncio.gather(reader, return_exceptions=True)
 
-    assert rang
-    assert "an event listener failed" in caplog.text
+    assert is_woken
+    assert "an event subscriber failed" in caplog.text

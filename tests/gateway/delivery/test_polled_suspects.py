@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.wire.ids import new_id
 from tests.ports import next_port
 
@@ -22,7 +22,7 @@ async def test_a_suspect_is_leased_to_a_request_without_a_wait(tmp_path):
         await replica.upgrade()
         task = NewTask.of(new_id(), "process", b"1", "application/json")
         await replica.propose(Submit((task,)))
-        polls, given = Polls(replica, Watching()), []
+        polls, given = Polls(replica, Notifier()), []
 
         for _ in range(3):
             worker = Register(new_id(), "w", ("default",), (), (), 1, "node1")

@@ -14,8 +14,8 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Drain, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Submit
-from quorate.gateway.delivery.notifier import Watching
-from quorate.gateway.delivery.worker_push import Pushing
+from quorate.gateway.delivery.notifier import Notifier
+from quorate.gateway.delivery.worker_push import Pusher
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.frames import Pushed
@@ -27,17 +27,17 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 WAIT_SECONDS = 10.0
 
 
-class Told:
-    """Runs a `Pushing` without giving it any events, and collects the frames that it sends."""
+class Receiver:
+    """Runs a `Pusher` without giving it any events, and collects the frames that it sends."""
 
     def __init__(self, replica: Replica, worker_id: str) -> None:
         self.replica = replica
         self.worker_id = worker_id
         self._outbox = Outbox()
         self._messages: asyncio.Queue[Pushed] = asyncio.Queue()
-        self.pushing = Pushing(replica, worker_id, self._outbox)
+        self.pusher = Pusher(replica, worker_id, self._outbox)
         self.tasks = [
-            asyncio.create_task(self.pushing.run(Watching())),
+            asyncio.create_task(self.pusher.run(Notifier())),
             asyncio.create_task(self._outbox.run(self._send)),
         ]
 
@@ -58,16 +58,16 @@ class Told:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def told(replica: Replica, queue: str) -> AsyncIterator[Told]:
+async def receiver(replica: Replica, queue: str) -> AsyncIterator[Receiver]:
     """A worker with three slots for the test's own queue, without any events."""
     register = Register(new_id(), "w", (queue,), (), (), 3, "node1")
     worker_id = accepted(await replica.propose(register)).reply.worker_id
     await replica.propose(Offer(worker_id, 2, 3, is_standing=True))
-    told = Told(replica, worker_id)
-    yield told
-    for task in told.tasks:
+    receiver = Receiver(replica, worker_id)
+    yield receiver
+    for task in receiver.tasks:
         task.cancel()
-    await asyncio.gather(*told.tasks, return_exceptions=True)
+    await asyncio.gather(*receiver.tasks, return_exceptions=True)
 
 
 async def submit(replica: Replica, queue: str) -> str:
@@ -78,53 +78,53 @@ async def submit(replica: Replica, queue: str) -> str:
 
 
 async def test_leases_that_came_unheard_are_told_and_only_once(
-    told: Told, replica: Replica, queue: str
+    receiver: Receiver, replica: Replica, queue: str
 ) -> None:
     ids = [await submit(replica, queue) for _ in range(2)]
-    told.pushing.restate(())
-    kind, leases = await told.next()
+    receiver.pusher.restate(())
+    kind, leases = await receiver.next()
 
     third = await submit(replica, queue)
-    told.pushing.ring()
-    _, later = await told.next()
+    receiver.pusher.wake()
+    _, later = await receiver.next()
 
     assert (kind, [lease["id"] for lease in leases]) == ("leased", ids)
     assert [lease["id"] for lease in later] == [third]
 
 
 async def test_what_the_worker_names_is_not_told_again(
-    told: Told, replica: Replica, queue: str
+    receiver: Receiver, replica: Replica, queue: str
 ) -> None:
     known, unknown = [await submit(replica, queue) for _ in range(2)]
 
-    told.pushing.restate([(await told.tokens())[known]])
+    receiver.pusher.restate([(await receiver.tokens())[known]])
 
-    _, leases = await told.next()
+    _, leases = await receiver.next()
     assert [lease["id"] for lease in leases] == [unknown]
 
 
 async def test_ends_and_cancellations_that_came_unheard_are_told_in_one_frame(
-    told: Told, replica: Replica, queue: str
+    receiver: Receiver, replica: Replica, queue: str
 ) -> None:
     lost, cancelled = [await submit(replica, queue) for _ in range(2)]
-    tokens = await told.tokens()
-    await replica.propose(Offer(told.worker_id, 4, 0, is_standing=True))
+    tokens = await receiver.tokens()
+    await replica.propose(Offer(receiver.worker_id, 4, 0, is_standing=True))
     await replica.propose(Release(lost, tokens[lost]))
     await replica.propose(Cancel(cancelled))
-    await replica.propose(Drain(told.worker_id))
+    await replica.propose(Drain(receiver.worker_id))
 
-    told.pushing.restate(tokens.values())
+    receiver.pusher.restate(tokens.values())
 
     orders = {"cancel": [cancelled], "lost": [tokens[lost]], "drain": True}
-    assert await told.next() == ("orders", orders)
+    assert await receiver.next() == ("orders", orders)
 
 
 async def test_an_end_of_the_session_that_came_unheard_is_told_and_is_the_last_word(
-    told: Told, replica: Replica
+    receiver: Receiver, replica: Replica
 ) -> None:
-    await replica.propose(Leave(told.worker_id))
+    await replica.propose(Leave(receiver.worker_id))
 
-    told.pushing.restate(())
+    receiver.pusher.restate(())
 
-    assert await told.next() == ("gone", "worker_unknown")
-    await asyncio.wait_for(told.tasks[0], WAIT_SECONDS)
+    assert await receiver.next() == ("gone", "worker_unknown")
+    await asyncio.wait_for(receiver.tasks[0], WAIT_SECONDS)

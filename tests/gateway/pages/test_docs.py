@@ -19,7 +19,7 @@ from quorate.gateway.resources.searches import STATUSES
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.resources.task_options import SUBMISSION
 from quorate.gateway.schema import responses
-from quorate.gateway.schema.problems import KINDS
+from quorate.gateway.schema.problems import PROBLEM_TYPES
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX
 
@@ -152,7 +152,7 @@ class Page(HTMLParser):
 def test_the_page_has_an_anchor_for_every_problem_and_every_call() -> None:
     page = Page(docs.page())
 
-    assert set(KINDS) <= set(page.ids)
+    assert set(PROBLEM_TYPES) <= set(page.ids)
     assert {route.name for route in ROUTES} <= set(page.ids)
     assert len(page.ids) == len(set(page.ids))
 

@@ -124,8 +124,20 @@ async def test_an_event_has_the_members_that_the_api_names(
     (told,) = await first(EventSource([url], from_oldest=True, task=task_id), 1)
 
     assert list(told) == [
-        *("position", "index", "term", "time", "kind", "task_id", "queue", "status"),
-        *("worker_id", "lease_token", "attempt", "error", "node", "schedule"),
+        "position",
+        "index",
+        "term",
+        "time",
+        "kind",
+        "task_id",
+        "queue",
+        "status",
+        "worker_id",
+        "lease_token",
+        "attempt",
+        "error",
+        "node",
+        "schedule",
         "by",
     ]
     async with http.get("/cluster") as answer:

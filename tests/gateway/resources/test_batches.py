@@ -14,7 +14,7 @@ import pytest
 
 from quorate.gateway.schema import bulk
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -95,7 +95,9 @@ async def test_a_wrong_field_is_named_with_its_place_and_nothing_is_taken(
 
     assert status == 422
     assert [error["field"] for error in problem["errors"]] == [
-        *("tasks[9].priority", "tasks[9].backoff.max", "tasks[10]")
+        "tasks[9].priority",
+        "tasks[9].backoff.max",
+        "tasks[10]",
     ]
     assert await depth(http, queue) == 0
 
@@ -107,7 +109,7 @@ async def test_what_is_only_written_otherwise_is_compared_beside_the_loop(
     status, first = await batch(http, *tasks)
     assert status == 201
     is_free = threading.Event()
-    ahead = asyncio.create_task(aside(is_free.wait))
+    ahead = asyncio.create_task(run_on_thread(is_free.wait))
 
     other = [each | {"data": dict(reversed(each["data"].items()))} for each in tasks]
     repeating = asyncio.create_task(batch(http, *other))

@@ -11,7 +11,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.errors import InvalidRequest
 from quorate.gateway.schema import field_types
-from quorate.gateway.wire.offload import aside, free_gradually
+from quorate.gateway.wire.offload import free_gradually, run_on_thread
 from tests.steps import counting_steps
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -97,7 +97,7 @@ async def test_a_refused_body_is_freed_before_its_error_reaches_the_loop() -> No
     alive = weakref.WeakSet()
 
     with pytest.raises(ValueError, match="refused") as _kept:
-        await aside(refuse)
+        await run_on_thread(refuse)
 
     assert not alive
 

@@ -207,7 +207,8 @@ async def test_dead_letters_are_put_back_in_bulk(
 
     assert (status, operation["done"], operation["total"]) == (202, 2, 2)
     assert [(await call(http, "GET", f"/tasks/{each}"))[1]["status"] for each in dead] == [
-        *("pending", "pending")
+        "pending",
+        "pending",
     ]
 
 

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 
 from quorate.gateway.server import bodies
-from quorate.gateway.wire.offload import aside
+from quorate.gateway.wire.offload import run_on_thread
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -96,7 +96,7 @@ async def test_what_takes_long_is_done_one_after_the_other() -> None:
         with lock:
             running -= 1
 
-    await asyncio.gather(*(aside(work) for _ in range(20)))
+    await asyncio.gather(*(run_on_thread(work) for _ in range(20)))
 
     assert most == 1
 

@@ -1,7 +1,7 @@
 """Tasks that are removed early are counted, and logged at most once a minute."""
 
 from quorate.cluster.state_machine.events import Event
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 
 
 def removed(index, time_ms, why="evicted"):
@@ -9,14 +9,14 @@ def removed(index, time_ms, why="evicted"):
 
 
 def test_evictions_are_counted_and_logged_once_a_minute(caplog):
-    watching = Watching()
-    watching.count_after(1)
+    notifier = Notifier()
+    notifier.count_after(1)
 
-    watching.dispatch(removed(1, 0), removed(2, 0, None))
-    watching.dispatch(removed(3, 0), removed(3, 0))
-    watching.dispatch(removed(4, 59_999))
-    watching.dispatch(removed(5, 60_000))
+    notifier.dispatch(removed(1, 0), removed(2, 0, None))
+    notifier.dispatch(removed(3, 0), removed(3, 0))
+    notifier.dispatch(removed(4, 59_999))
+    notifier.dispatch(removed(5, 60_000))
 
-    assert (watching.evictions.count, watching.told["removed"]) == (4, 5)
+    assert (notifier.evictions.count, notifier.event_counts["removed"]) == (4, 5)
     assert [record.args for record in caplog.records] == [(2,), (4,)]
     assert "removed before their retention is over" in caplog.text

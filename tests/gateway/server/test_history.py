@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.cluster.replica import Replica
-from quorate.gateway.delivery.notifier import Watching
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.server.history import (
     RATE_STEPS,
     STEP_MS,
@@ -82,9 +82,9 @@ def test_marks_of_more_than_an_hour_ago_are_not_shown() -> None:
 
 async def test_a_step_counts_events_and_what_waits(replica: Replica) -> None:
     now = [NOW_MS]
-    watching = Watching()
-    recorder = Recorder(replica, watching, clock_ms=lambda: now[0])
-    watching.told["submitted"] += 3
+    notifier = Notifier()
+    recorder = Recorder(replica, notifier, clock_ms=lambda: now[0])
+    notifier.event_counts["submitted"] += 3
 
     now[0] += STEP_MS
     await recorder.look()
@@ -94,12 +94,12 @@ async def test_a_step_counts_events_and_what_waits(replica: Replica) -> None:
 
 async def test_the_rate_of_a_queue_is_that_of_the_last_minute(replica: Replica) -> None:
     now = [NOW_MS]
-    watching = Watching()
-    recorder = Recorder(replica, watching, clock_ms=lambda: now[0])
+    notifier = Notifier()
+    recorder = Recorder(replica, notifier, clock_ms=lambda: now[0])
 
     for _ in range(RATE_STEPS):
         assert recorder.rate("images", "submitted") is None
-        watching.flows["images", "submitted"] += 20
+        notifier.flows["images", "submitted"] += 20
         now[0] += STEP_MS
         await recorder.look()
 

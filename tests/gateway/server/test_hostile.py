@@ -17,7 +17,7 @@ from yarl import URL
 
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.schema.fields import Field
-from quorate.gateway.schema.problems import ERRORS_MAX, KINDS
+from quorate.gateway.schema.problems import ERRORS_MAX, PROBLEM_TYPES
 from quorate.gateway.schema.resource import Route
 from quorate.gateway.server import bodies
 from quorate.gateway.wire.ids import new_id
@@ -44,7 +44,7 @@ async def problem_of(answer: aiohttp.ClientResponse) -> tuple[int, str]:
     """Check that the response is a complete problem+json error, and return its status and code."""
     assert answer.content_type == "application/problem+json"
     problem = await answer.json(content_type=None)
-    assert problem["status"] == answer.status == KINDS[problem["code"]].status
+    assert problem["status"] == answer.status == PROBLEM_TYPES[problem["code"]].status
     assert problem["title"]
     assert problem["error"] == problem["detail"] != ""
     return answer.status, problem["code"]

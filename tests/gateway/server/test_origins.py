@@ -34,8 +34,14 @@ async def test_every_name_of_the_loopback_is_served(http: aiohttp.ClientSession,
 @pytest.mark.parametrize(
     "origin",
     [
-        *("http://evil.example", "null", "http://localhost:1", "https://127.0.0.1.evil.example"),
-        *("http://[", "http://a℀b", "http://[::1]:99999", ""),
+        "http://evil.example",
+        "null",
+        "http://localhost:1",
+        "https://127.0.0.1.evil.example",
+        "http://[",
+        "http://a℀b",
+        "http://[::1]:99999",
+        "",
     ],
 )
 async def test_a_write_from_another_sites_page_is_refused(

@@ -26,7 +26,7 @@ _BEARER = "bearer"
 _REALM = 'Bearer realm="quorate"'
 
 
-class Gate:
+class Authenticator:
     """Checks the access tokens of requests. Without a tokens file, all requests are allowed."""
 
     def __init__(

@@ -7,19 +7,19 @@ from contextlib import closing
 
 import pytest
 
-from quorate.gateway.server.admission import STARTS_MAX, Turns
-from quorate.gateway.server.turns import SECONDS_MAX, each
+from quorate.gateway.server.admission import STARTS_MAX, StartLimit
+from quorate.gateway.server.time_slices import SECONDS_MAX, each
 
 STEP_SECONDS = 0.003
 
 
 async def test_only_so_many_requests_start_in_one_iteration() -> None:
-    turns = Turns()
+    starts = StartLimit()
     started = 0
 
     async def request() -> None:
         nonlocal started
-        await turns.wait()
+        await starts.wait()
         started += 1
 
     requests = [asyncio.create_task(request()) for _ in range(2 * STARTS_MAX + 1)]
