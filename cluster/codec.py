@@ -2,8 +2,8 @@
 
 An entry is `[version, cluster time, wall time, [[origin, request, [command, …]], …]]`. A command is
 `[op code, field, …]`, with the fields in the order in which its class declares them. The fields
-that many tasks have in common (a `Kind`: type, queue, priority and so on) are packed separately, as
-bytes, so that they are decoded only once for all these tasks.
+that many tasks have in common (a `TaskSpec`: type, queue, priority and so on) are packed
+separately, as bytes, so that they are decoded only once for all these tasks.
 
 Each command declares its op code (`state_machine/registry.py`), and the annotations of its fields
 say how they are converted (`field_conversions.py`).
@@ -43,16 +43,16 @@ from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.new_task import (
     Extras,
     Idempotency,
-    Kind,
     NewTask,
+    TaskSpec,
     values_of_extras,
-    values_of_kind,
+    values_of_spec,
     without_defaults,
 )
 from quorate.cluster.state_machine.snapshot import reader, writer
 
 ENTRY_VERSION = 1
-KINDS_REMEMBERED_MAX = 16_384  # The size of the two `Kind` caches (packing and unpacking).
+SPECS_REMEMBERED_MAX = 16_384  # The size of the two `TaskSpec` caches (packing and unpacking).
 
 
 class Group(NamedTuple):
@@ -226,33 +226,33 @@ def _new_tasks(tasks: tuple[Any, ...]) -> tuple[NewTask, ...]:
 def _new_task(values: tuple[Any, ...]) -> NewTask:
     if len(values) < _TASK_FIELDS:
         values = NewTask(*values)  # Fills in defaults for the missing fields.
-    id_, payload, kind, delay_ms, run_at_ms, extras, key = values
+    id_, payload, spec, delay_ms, run_at_ms, extras, key = values
     extras = None if extras is None else Extras.of_plain(extras)
     key = None if key is None else Idempotency(*key)
-    return _new(NewTask, (id_, payload, _kind(kind), delay_ms, run_at_ms, extras, key))
+    return _new(NewTask, (id_, payload, _spec(spec), delay_ms, run_at_ms, extras, key))
 
 
-@lru_cache(maxsize=KINDS_REMEMBERED_MAX)
-def _kind(packed: bytes) -> Kind:
-    """Unpack the result of `_packed_kind`. Tasks with equal settings share one `Kind` object."""
-    return Kind.of_plain(_unpack(packed))
+@lru_cache(maxsize=SPECS_REMEMBERED_MAX)
+def _spec(packed: bytes) -> TaskSpec:
+    """Unpack the result of `_packed_spec`. Tasks with equal settings share one spec."""
+    return TaskSpec.of_plain(_unpack(packed))
 
 
-@lru_cache(maxsize=KINDS_REMEMBERED_MAX)
-def _packed_kind(kind: Kind) -> bytes:
-    return _pack(values_of_kind(kind))
+@lru_cache(maxsize=SPECS_REMEMBERED_MAX)
+def _packed_spec(spec: TaskSpec) -> bytes:
+    return _pack(values_of_spec(spec))
 
 
 def _plain_tasks(new_tasks: tuple[NewTask, ...]) -> list[tuple[Any, ...]]:
-    """The values of new tasks. Each task's `Kind` is packed separately."""
+    """The values of new tasks. Each task's `TaskSpec` is packed separately."""
     tasks: list[tuple[Any, ...]] = []
-    packed_kind, last_kind = b"", None
-    for id_, payload, kind, delay_ms, run_at_ms, extras, key in new_tasks:
-        # Skip the cache for a repeated `Kind`, because a lookup hashes all of its fields.
-        if kind is not last_kind:
-            packed_kind, last_kind = _packed_kind(kind), kind
+    packed_spec, last_spec = b"", None
+    for id_, payload, spec, delay_ms, run_at_ms, extras, key in new_tasks:
+        # Skip the cache for a repeated `TaskSpec`, because a lookup hashes all of its fields.
+        if spec is not last_spec:
+            packed_spec, last_spec = _packed_spec(spec), spec
         extra_values = None if extras is None else values_of_extras(extras)
-        tasks.append((id_, payload, packed_kind, delay_ms, run_at_ms, extra_values, key))
+        tasks.append((id_, payload, packed_spec, delay_ms, run_at_ms, extra_values, key))
     return tasks
 
 

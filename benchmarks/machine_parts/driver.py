@@ -135,9 +135,9 @@ class FlowDriver(Driver):
                 self._submitted += 1
                 # Multiplying by these primes gives consecutive tasks different keys and tenants.
                 key, tenant = self._submitted * 7 % KEYS, self._submitted * 13 % TENANTS
-                kind = task.kind._replace(tenant=f"tenant{tenant}", limits=(("api", 1),))
+                spec = task.spec._replace(tenant=f"tenant{tenant}", limits=(("api", 1),))
                 extras = NO_EXTRAS._replace(key=f"key{key}")
-                commands.append(Submit((task._replace(kind=kind, extras=extras),)))
+                commands.append(Submit((task._replace(spec=spec, extras=extras),)))
             self.do(*commands)
 
 

@@ -98,16 +98,16 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
 
 def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:
     """The members of the HTTP request that would submit *task*, and the queues of its token."""
-    kind = task.kind
+    spec = task.spec
     args = {
         "id": task.id,
-        "type": kind.type,
-        "queue": kind.queue,
-        "priority": kind.priority,
+        "type": spec.type,
+        "queue": spec.queue,
+        "priority": spec.priority,
         "idempotency_key": task.idempotency and task.idempotency.key,
         "token_queues": visible and list(visible),
-        "tenant": kind.tenant,
-        "limits": dict(kind.limits) or None,
+        "tenant": spec.tenant,
+        "limits": dict(spec.limits) or None,
         "key": task.extras and task.extras.key,
     }
     return {name: value for name, value in args.items() if value is not None}

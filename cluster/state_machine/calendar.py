@@ -114,7 +114,7 @@ def run_at_ms(state: State, task: Task) -> int | None:
 
 def set_expiry(state: State, task: Task) -> None:
     """Make *task* expire at its start time plus its TTL, using the current calendar offset."""
-    ttl_ms = task.kind.policy.ttl_ms
+    ttl_ms = task.spec.policy.ttl_ms
     begins_ms = run_at_ms(state, task)
     if ttl_ms is not None and begins_ms is not None:
         task.expires_at_ms = begins_ms + ttl_ms

@@ -19,17 +19,17 @@ def all_fields(command: Command[Any]) -> dict[str, Any]:
 def task_fields(task: NewTask) -> dict[str, Any]:
     """The payload's size and the options of a new task, on one level."""
     values = task._asdict()
-    kind = values.pop("kind")._asdict()
-    del kind["left_out"]  # This field is a bit mask, which people cannot read.
-    del kind["submitted"]  # It only serves to recognize a repeated submission.
+    spec = values.pop("spec")._asdict()
+    del spec["left_out"]  # This field is a bit mask, which people cannot read.
+    del spec["submitted"]  # It only serves to recognize a repeated submission.
     for name in ("limits", "holds_key"):
-        if not kind[name]:
-            del kind[name]
+        if not spec[name]:
+            del spec[name]
     extras = values.pop("extras") or NO_EXTRAS
     idempotency = values.pop("idempotency")
     if idempotency is not None:
         values["idempotency_key"] = idempotency.key
-    return summarized({**values, **kind, **extras._asdict()})
+    return summarized({**values, **spec, **extras._asdict()})
 
 
 def summarized(values: dict[str, Any]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """The records that describe a submitted task: its fields, options and deduplication settings.
 
-Plain data. Logs and snapshots contain these records. So a new option is added at the end of `Kind`
-or `Extras`, with a default that means "not set". The `values_of_…` functions omit newer fields that
-are not set, so that older releases can read the records.
+Plain data. Logs and snapshots contain these records. So a new option is added at the end of
+`TaskSpec` or `Extras`, with a default that means "not set". The `values_of_…` functions omit newer
+fields that are not set, so that older releases can read the records.
 """
 
 from __future__ import annotations
@@ -45,10 +45,10 @@ class Policy(NamedTuple):
 _PLAIN = Policy()
 
 
-class Kind(NamedTuple):
+class TaskSpec(NamedTuple):
     """The fields that many tasks have in common, such as type, queue and priority.
 
-    Equal `Kind` records are decoded once and shared in memory.
+    Equal `TaskSpec` records are decoded once and shared in memory.
     """
 
     type: str
@@ -58,7 +58,7 @@ class Kind(NamedTuple):
     policy: Policy = _PLAIN
     requires: tuple[str, ...] = ()  # The tags that a worker must have, sorted.
     namespace: str = DEFAULT_NAMESPACE
-    # Older releases do not know the following fields, so `values_of_kind` omits them if unset.
+    # Older releases do not know the following fields, so `values_of_spec` omits them if unset.
     #
     # A bit mask of the options that the submitter did not set: see `LEFT_OUT_BITS`.
     left_out: int = 0
@@ -78,11 +78,13 @@ class Kind(NamedTuple):
     holds_key: bool = False
 
     @classmethod
-    def of_plain(cls, values: Iterable[Any]) -> Kind:
-        """Build a `Kind` from unpacked *values*, in which the policy is a plain tuple."""
+    def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
+        """Build a `TaskSpec` from unpacked *values*, in which the policy is a plain tuple."""
         given: tuple[Any, ...] = cls(*values)
-        kind: Kind = _new(cls, (*given[:POLICY], _policy_of(given[POLICY]), *given[POLICY + 1 :]))
-        return kind
+        spec: TaskSpec = _new(
+            cls, (*given[:POLICY], _policy_of(given[POLICY]), *given[POLICY + 1 :])
+        )
+        return spec
 
 
 def _policy_of(values: tuple[Any, ...]) -> Policy:
@@ -92,11 +94,11 @@ def _policy_of(values: tuple[Any, ...]) -> Policy:
     return Policy(max_attempts, Backoff(*backoff), *limits)
 
 
-POLICY: Final = Kind._fields.index("policy")
-_KIND_FIELDS: Final = 7  # The number of leading `Kind` fields that every release can read.
-KIND_FIELDS_V3: Final = 15  # The number of those that state machine version 3 has.
-_BLANK_KIND: Final = Kind("", "")
-_LATER_DEFAULTS: Final = _BLANK_KIND[_KIND_FIELDS:]
+POLICY: Final = TaskSpec._fields.index("policy")
+_SPEC_FIELDS: Final = 7  # The number of leading `TaskSpec` fields that every release can read.
+SPEC_FIELDS_V3: Final = 15  # The number of those that state machine version 3 has.
+_BLANK_SPEC: Final = TaskSpec("", "")
+_LATER_DEFAULTS: Final = _BLANK_SPEC[_SPEC_FIELDS:]
 
 
 def without_defaults(
@@ -109,35 +111,35 @@ def without_defaults(
     return values[:count]
 
 
-def values_of_kind(kind: Kind) -> tuple[Any, ...]:
+def values_of_spec(spec: TaskSpec) -> tuple[Any, ...]:
     """The values to serialize. Older releases can read them if no newer field is set."""
-    if kind[_KIND_FIELDS:] == _LATER_DEFAULTS:
-        return kind[:_KIND_FIELDS]
-    return without_defaults(kind, _BLANK_KIND, keep=KIND_FIELDS_V3)
+    if spec[_SPEC_FIELDS:] == _LATER_DEFAULTS:
+        return spec[:_SPEC_FIELDS]
+    return without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)
 
 
-def replaceable_values(kind: Kind) -> tuple[Any, ...]:
+def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
-    newer = without_defaults(kind, _BLANK_KIND, keep=KIND_FIELDS_V3)[KIND_FIELDS_V3:]
-    return kind.queue, kind.priority, kind.policy, kind.requires, kind.limits, *newer
+    newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[SPEC_FIELDS_V3:]
+    return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 
 
-def kind_as_submitted(kind: Kind) -> tuple[Any, ...]:
+def spec_as_submitted(spec: TaskSpec) -> tuple[Any, ...]:
     """The values as submitted, before the type's defaults were applied.
 
     They are compared to detect a repeated submission.
     """
-    queue, priority, policy, requires, limits, *newer = kind.submitted or replaceable_values(kind)
-    values: tuple[Any, ...] = (kind.type, kind.content_type, queue, priority, policy, requires)
-    if kind.tenant is None and not limits and not kind.holds_key and not newer:
-        return *values, kind.namespace  # Match the result of releases that lack the other fields.
-    return *values, kind.namespace, kind.tenant, limits, kind.holds_key, *newer
+    queue, priority, policy, requires, limits, *newer = spec.submitted or replaceable_values(spec)
+    values: tuple[Any, ...] = (spec.type, spec.content_type, queue, priority, policy, requires)
+    if spec.tenant is None and not limits and not spec.holds_key and not newer:
+        return *values, spec.namespace  # Match the result of releases that lack the other fields.
+    return *values, spec.namespace, spec.tenant, limits, spec.holds_key, *newer
 
 
 class TypeOptions(NamedTuple):
     """A worker's default options for tasks of a type. None: no default.
 
-    Each option has the name of the field of `Kind` or `Policy` that it replaces.
+    Each option has the name of the field of `TaskSpec` or `Policy` that it replaces.
     """
 
     type: str
@@ -166,7 +168,7 @@ class TypeOptions(NamedTuple):
         return without_defaults(self, _NO_TYPE_OPTIONS, keep=TYPE_OPTIONS_FIELDS_V3)
 
 
-# The bit of each option in `Kind.left_out`.
+# The bit of each option in `TaskSpec.left_out`.
 LEFT_OUT_BITS: Final = {
     name: 1 << position for position, name in enumerate(TypeOptions._fields[1:])
 }
@@ -243,7 +245,7 @@ class NewTask(NamedTuple):
 
     id: str  # A lower-case UUID, from the submitter or the gateway.
     payload: bytes
-    kind: Kind
+    spec: TaskSpec
     # The start delay, counted from the wall time of the log entry that submits the task.
     delay_ms: int = 0
     run_at_ms: int | None = None  # Calendar time. It takes precedence over `delay_ms`.
@@ -278,11 +280,11 @@ class NewTask(NamedTuple):
         unique: Unique | None = None,
     ) -> NewTask:
         """Build a task from individual options."""
-        kind = Kind(
+        spec = TaskSpec(
             type, content_type, queue, priority, policy, requires, namespace, left_out, argument
         )
         if tenant is not None or limits or holds_key:
-            kind = kind._replace(tenant=tenant, limits=limits, holds_key=holds_key)
+            spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key)
         given = Extras(meta, traceparent, submitted_by, key, unique)
         extras = None if given == NO_EXTRAS else given
-        return cls(id, payload, kind, delay_ms, run_at_ms, extras, idempotency)
+        return cls(id, payload, spec, delay_ms, run_at_ms, extras, idempotency)

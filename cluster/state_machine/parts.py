@@ -12,7 +12,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorate.cluster.state_machine.records.namespaces import Namespace
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.state import State
@@ -58,9 +58,9 @@ class Part:
     # A task has ended in any way, or was removed before its end.
     task_ended: Callable[[State, Task], None] | None = None
     # A run has timed out but may go on (1), or has stopped after that (-1): see `overruns.py`.
-    overrun_changed: Callable[[State, SharedKind, int], None] | None = None
+    overrun_changed: Callable[[State, SharedSpec, int], None] | None = None
     # Whether the retry of a task must wait until its run that has timed out has stopped.
-    forbids_overlap: Callable[[State, SharedKind], bool] | None = None
+    forbids_overlap: Callable[[State, SharedSpec], bool] | None = None
     # The calendar offset has changed. The list has an item for each jump back that this undoes:
     # the date that the calendar had reached, and the size of the jump.
     calendar_changed: Callable[[State, list[tuple[int, int]]], None] | None = None

@@ -12,7 +12,7 @@ from enum import Flag, auto
 from typing import Any, NamedTuple, Protocol
 
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
-from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.queue_patterns import Patterns
 
@@ -62,13 +62,13 @@ class AddsTasks(NamedTuple):
 
 
 class AddsTasksLater(NamedTuple):
-    """The token must be valid for the queue that tasks of this *kind* would get now.
+    """The token must be valid for the queue that tasks of this *spec* would get now.
 
     That queue is written into the command, so that the tasks cannot follow their type elsewhere.
     """
 
-    kind: Kind
-    with_kind: Callable[[Kind], Command[Any]]  # The command with another *kind*.
+    spec: TaskSpec
+    with_spec: Callable[[TaskSpec], Command[Any]]  # The command with another *spec*.
 
 
 ScopeItem = (

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Keys
@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
-from quorate.cluster.state_machine.records.tasks import EntryStamp, Kinds, SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
@@ -55,7 +55,6 @@ class State:
         "groups",
         "heartbeat_ms",
         "keys",
-        "kinds",
         "lease_ms",
         "lost",
         "machine_version",
@@ -71,6 +70,7 @@ class State:
         "ring",
         "sessions",
         "set_backs",
+        "specs",
         "term_starts",
         "timeouts",
         "timers",
@@ -106,7 +106,7 @@ class State:
         self.set_backs: tuple[tuple[int, int, bool], ...] = ()  # See `calendar.SetBack`.
         self.machine_version = 1  # The state machine version in use: see `versions.py`.
         self.namespaces: dict[str, Namespace] = {}
-        self.kinds = Kinds()
+        self.specs = SharedSpecs()
         self.flow = FlowControl()
         self.ready = Ready(self.flow)
         self.groups = WorkerGroups()
@@ -142,12 +142,12 @@ class State:
             namespace_record = self.namespaces[namespace] = Namespace()
         return namespace_record
 
-    def open_kind(self, plain: Kind) -> SharedKind:
-        """Create the `SharedKind` for *plain*, which must not have one yet."""
+    def open_spec(self, plain: TaskSpec) -> SharedSpec:
+        """Create the `SharedSpec` for *plain*, which must not have one yet."""
         namespace = self.open_namespace(plain.namespace)
-        kind = SharedKind(plain, namespace, namespace.queues.open(plain.queue))
-        self.kinds.add(kind)
-        return kind
+        spec = SharedSpec(plain, namespace, namespace.queues.open(plain.queue))
+        self.specs.add(spec)
+        return spec
 
     def task(self, namespace: str, task_id: str) -> Task | None:
         """The task, if it exists."""
@@ -178,8 +178,8 @@ class State:
         if task.extras is not None and task.extras.unique is not None:
             self.unique_tasks.ended(task, task.extras.unique)
 
-    def submitted(self, kind: SharedKind, tasks: list[Task]) -> None:
-        """Add a `submitted` event for each of *tasks*, which all share *kind*."""
+    def submitted(self, spec: SharedSpec, tasks: list[Task]) -> None:
+        """Add a `submitted` event for each of *tasks*, which all share *spec*."""
         now = self.now
         events = self.events
         for task in tasks:
@@ -193,14 +193,14 @@ class State:
                         now.cluster_ms,
                         "submitted",
                         task.id,
-                        kind.queue,
+                        spec.queue,
                         task.status,
                         None,
                         None,
                         None,
                         None,
                         None,
-                        kind.schedule,
+                        spec.schedule,
                         self.actor,
                     ),
                 )
@@ -233,14 +233,14 @@ class State:
                 now.cluster_ms,
                 kind,
                 task.id,
-                task.kind.queue,
+                task.spec.queue,
                 task.status,
                 worker_id,
                 token,
                 attempt,
                 error,
                 None,
-                task.kind.schedule,
+                task.spec.schedule,
                 None if kind == "leased" else self.actor,  # Users do not grant leases.
             ),
         )

@@ -20,7 +20,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
@@ -52,7 +52,7 @@ def needs_fresh_state(command: Command[Any]) -> bool:
 
 def _can_move(item: ScopeItem) -> bool:
     if isinstance(item, AddsTasks):
-        return any(new.kind.left_out & QUEUE_LEFT_OUT for new in item.tasks)
+        return any(new.spec.left_out & QUEUE_LEFT_OUT for new in item.tasks)
     return isinstance(item, AddsTasksLater | UsesRecord)
 
 
@@ -69,10 +69,10 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
         if isinstance(item, AddsTasks):
             limited = replace(limited, tasks=_allowed_tasks(replica, caller, item.tasks))
         elif isinstance(item, AddsTasksLater):
-            kind = item.kind
-            queue = _allowed_queue(replica, caller, kind)
-            limited = item.with_kind(
-                kind._replace(queue=queue, left_out=kind.left_out & ~QUEUE_LEFT_OUT)
+            spec = item.spec
+            queue = _allowed_queue(replica, caller, spec)
+            limited = item.with_spec(
+                spec._replace(queue=queue, left_out=spec.left_out & ~QUEUE_LEFT_OUT)
             )
         else:
             await _check(replica, caller, item)
@@ -82,28 +82,28 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
 def _allowed_tasks(
     replica: Replica, caller: Caller, tasks: tuple[NewTask, ...]
 ) -> tuple[NewTask, ...]:
-    settled: dict[Kind, Kind] = {}
+    settled: dict[TaskSpec, TaskSpec] = {}
     for new in tasks:
-        if new.kind in settled:
+        if new.spec in settled:
             continue
-        kind = new.kind
-        _allowed_queue(replica, caller, kind)
-        if kind.left_out & QUEUE_LEFT_OUT:
+        spec = new.spec
+        _allowed_queue(replica, caller, spec)
+        if spec.left_out & QUEUE_LEFT_OUT:
             # Apply all options, as the state machine would. That keeps the submitted values, by
             # which a repeated submission is recognized.
             (applied,) = replica.machine.state.type_options.apply((new,))
-            kind = applied.kind._replace(left_out=0)
-        settled[new.kind] = kind
-    return tuple([new._replace(kind=settled[new.kind]) for new in tasks])
+            spec = applied.spec._replace(left_out=0)
+        settled[new.spec] = spec
+    return tuple([new._replace(spec=settled[new.spec]) for new in tasks])
 
 
-def _allowed_queue(replica: Replica, caller: Caller, kind: Kind) -> str:
+def _allowed_queue(replica: Replica, caller: Caller, spec: TaskSpec) -> str:
     """Return the queue of a new task, or refuse it."""
-    queue = replica.machine.state.type_options.queue_of(kind)
-    if queue == kind.queue:
+    queue = replica.machine.state.type_options.queue_of(spec)
+    if queue == spec.queue:
         caller.check_queue(queue)
     else:
-        caller.check_hidden(queue, f"the queue of the type {kind.type}")
+        caller.check_hidden(queue, f"the queue of the type {spec.type}")
     return queue
 
 

@@ -225,7 +225,7 @@ def _put_of(body: Body) -> _Put:
     definition = Definition(
         timing,
         task.payload,
-        task.kind._replace(schedule=body.call.path["name"]),
+        task.spec._replace(schedule=body.call.path["name"]),
         task.extras,
         members[OVERLAP],
         members[CATCH_UP],
@@ -463,7 +463,7 @@ def _ended(command: PutSchedule) -> ScheduleView:
     return ScheduleView(
         name=command.name,
         definition=command.definition,
-        queue=command.definition.kind.queue,
+        queue=command.definition.spec.queue,
         is_paused=False,
         note=None,
         after_ms=0,
@@ -486,12 +486,12 @@ def _in_known_encoding(command: PutSchedule, existing: ScheduleView) -> PutSched
     """
     new, old = command.definition, existing.definition
     if new.payload == old.payload or not is_same(
-        decode_stored(old.payload, old.kind.content_type),
-        decode_stored(new.payload, new.kind.content_type),
+        decode_stored(old.payload, old.spec.content_type),
+        decode_stored(new.payload, new.spec.content_type),
     ):
         return command
-    kind = new.kind._replace(content_type=old.kind.content_type)
-    return replace(command, definition=new._replace(payload=old.payload, kind=kind))
+    spec = new.spec._replace(content_type=old.spec.content_type)
+    return replace(command, definition=new._replace(payload=old.payload, spec=spec))
 
 
 async def _shown(view: ScheduleView) -> ScheduleResponse:
@@ -542,9 +542,9 @@ def _schedule(view: ScheduleView) -> ScheduleResponse:
 
 def _task(definition: Definition) -> dict[str, object]:
     """The task, without the options that were omitted."""
-    kind = definition.kind
-    data = Stored(definition.payload, kind.content_type)
-    return {"type": kind.type, "data": data, **task_options.given(definition)}
+    spec = definition.spec
+    data = Stored(definition.payload, spec.content_type)
+    return {"type": spec.type, "data": data, **task_options.given(definition)}
 
 
 def _is_unplanned(view: ScheduleView) -> bool:

@@ -24,12 +24,12 @@ from quorate.cluster.state_machine.new_task import (
     POLICY,
     Extras,
     Idempotency,
-    Kind,
     NewTask,
     Policy,
+    TaskSpec,
     TypeOptions,
     Unique,
-    kind_as_submitted,
+    spec_as_submitted,
     without_defaults,
 )
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
@@ -68,7 +68,7 @@ TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exce
 # The checks of the options that each submission validates for itself.
 _OWN_CHECKS = {name: each.check.read for name, each in OPTIONS.items() if not each.is_shared}
 _FIELDS_MAX = len(SUBMISSION.fields)
-_LEFT_OUT = Kind._fields.index("left_out")
+_LEFT_OUT = TaskSpec._fields.index("left_out")
 _TRACEPARENT = Extras._fields.index("traceparent")
 
 _new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
@@ -77,17 +77,17 @@ _new = tuple.__new__  # Creates a NamedTuple three times as fast as its construc
 class _Template:
     """What submissions have in common if they differ only in the values of unshared options."""
 
-    __slots__ = ("in_extras", "in_kind", "is_plain", "kind", "written_in")
+    __slots__ = ("in_extras", "in_spec", "is_plain", "spec", "written_in")
 
     def __init__(
         self, members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
     ) -> None:
-        self.kind = _kind_of(members, defaults, written_in, rules)
+        self.spec = _spec_of(members, defaults, written_in, rules)
         self.written_in = written_in
         own = [OPTIONS[name] for name in members.values if name in _OWN_CHECKS and name != "id"]
         self.is_plain = not own
         # The names of the unshared options that each record stores, with their indexes in it.
-        self.in_kind = [(each.name, each.place) for each in own if each.record is Kind]
+        self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
         self.in_extras = [(each.name, each.place) for each in own if each.record is Extras]
 
     def task(
@@ -99,15 +99,15 @@ class _Template:
         """
         task_id = own.get("id") or new_id()
         payload = encode(data, self.written_in)
-        kind = self.kind
+        spec = self.spec
         if self.is_plain and key is None and trace is None:
-            return _new(NewTask, (task_id, payload, kind, 0, None, None, None))
-        for name, place in self.in_kind:
-            kind = _with_value(kind, place, own[name])
+            return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
+        for name, place in self.in_spec:
+            spec = _with_value(spec, place, own[name])
         extras = None
         if self.in_extras or trace is not None:
             if "unique" in own:
-                own = own | {"unique": _unique_of(own, kind.type, data)}
+                own = own | {"unique": _unique_of(own, spec.type, data)}
             values: list[Any] = [*NO_EXTRAS]
             values[_TRACEPARENT] = trace
             for name, place in self.in_extras:
@@ -116,7 +116,7 @@ class _Template:
             if extras == NO_EXTRAS:
                 extras = None
         delay_ms, run_at_ms = own.get("delay", 0), own.get("run_at")
-        new = _new(NewTask, (task_id, payload, kind, delay_ms, run_at_ms, extras, None))
+        new = _new(NewTask, (task_id, payload, spec, delay_ms, run_at_ms, extras, None))
         key = own.get("idempotency_key", key)
         return new if key is None else _keyed(new, key, data)
 
@@ -268,9 +268,11 @@ def _read(
     return template.task(own, body["data"], key, trace)
 
 
-def _kind_of(members: Members, defaults: SubmitDefaults, written_in: Format, rules: int) -> Kind:
+def _spec_of(
+    members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
+) -> TaskSpec:
     """The record of the shared options in *members*, with defaults filled in."""
-    values: list[Any] = [*Kind(members[TYPE], written_in.value)]
+    values: list[Any] = [*TaskSpec(members[TYPE], written_in.value)]
     policy: list[Any] = [*Policy(defaults.max_attempts, defaults.backoff)]
     left_out = _type_bits(rules)
     for name, value in members.values.items():
@@ -280,9 +282,9 @@ def _kind_of(members: Members, defaults: SubmitDefaults, written_in: Format, rul
                 record = policy if option.record is Policy else values
                 record[option.place] = _completed(name, value, defaults)
     values[POLICY], values[_LEFT_OUT] = _new(Policy, policy), left_out
-    kind = _new(Kind, values)
+    spec = _new(TaskSpec, values)
     # Clients send `argument` with most tasks, so a cluster with earlier rules must not refuse it.
-    return kind if rules >= OPTIONS["argument"].since else kind._replace(argument=None)
+    return spec if rules >= OPTIONS["argument"].since else spec._replace(argument=None)
 
 
 @cache
@@ -298,8 +300,8 @@ def _completed(name: str, value: Any, defaults: SubmitDefaults) -> Any:
 
 # Equal records are reused, because packing a command is faster if its tasks have the same one.
 @lru_cache(maxsize=4 * TEMPLATES_MAX)
-def _with_value(kind: Kind, place: int, value: object) -> Kind:
-    return _new(Kind, (*kind[:place], value, *kind[place + 1 :]))
+def _with_value(spec: TaskSpec, place: int, value: object) -> TaskSpec:
+    return _new(TaskSpec, (*spec[:place], value, *spec[place + 1 :]))
 
 
 def _key_of(body: object, header: str, rules: int) -> str:
@@ -323,7 +325,7 @@ def _key_of(body: object, header: str, rules: int) -> str:
 def _keyed(new: NewTask, key: str, data: object) -> NewTask:
     """Add *key* and a digest of the task to *new*. The digest ignores id, sender and trace."""
     extras = new.extras or NO_EXTRAS
-    type_, _content_type, *rest = kind_as_submitted(new.kind)
+    type_, _content_type, *rest = spec_as_submitted(new.spec)
     described = [type_, "", *rest]
     body = [data, described, new.delay_ms, new.run_at_ms, extras.meta]
     newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)[EXTRAS_FIELDS_V3:]

@@ -20,8 +20,8 @@ from quorate.cluster.state_machine.new_task import (
     PRIORITY_NORMAL,
     Backoff,
     Extras,
-    Kind,
     Policy,
+    TaskSpec,
     Unique,
     UniqueAmong,
 )
@@ -40,7 +40,7 @@ LIMITS_OF_TASK_MAX = 8
 PRIORITIES: Mapping[str, int] = {"low": 1, "normal": PRIORITY_NORMAL, "high": 7, "critical": 9}
 
 # The records that store options, by their paths in a task.
-_RECORDS: Mapping[str, Any] = {"kind": Kind, "kind.policy": Policy, "extras": Extras}
+_RECORDS: Mapping[str, Any] = {"spec": TaskSpec, "spec.policy": Policy, "extras": Extras}
 
 
 class Option(Field[T]):
@@ -75,7 +75,7 @@ class Option(Field[T]):
             since: the first state machine version that has the option.
             needs: the option without which this one must not be given.
             show: converts a stored value back to the form that clients use.
-            is_shared: False for an attribute of `Kind` that has too many values to be cached.
+            is_shared: False for an attribute of `TaskSpec` that has too many values to be cached.
             is_returned: whether responses show the option with its task.
         """
         super().__init__(name, check, description, default=default)
@@ -86,13 +86,15 @@ class Option(Field[T]):
         self.record = None if path is None else _RECORDS[owner]
         self.place = -1 if self.record is None else self.record._fields.index(self.attribute)
         self.unset = None if self.record is None else self.record._field_defaults[self.attribute]
-        self.is_shared = is_shared and self.record in (Kind, Policy)
+        self.is_shared = is_shared and self.record in (TaskSpec, Policy)
         self.is_returned = is_returned and self.record is not None
         self.bit = LEFT_OUT_BITS.get(self.attribute, 0)  # 0 if a task type cannot set the option.
 
-    def stored_in(self, kind: Kind, extras: Extras) -> Any:
+    def stored_in(self, spec: TaskSpec, extras: Extras) -> Any:
         """The stored value of a task with these records."""
-        record = extras if self.record is Extras else kind if self.record is Kind else kind.policy
+        record = (
+            extras if self.record is Extras else spec if self.record is TaskSpec else spec.policy
+        )
         return record[self.place]
 
 
@@ -100,7 +102,7 @@ class StoredOptions(Protocol):
     """A record with the options of a task: a new task, its view, or a schedule's definition."""
 
     @property
-    def kind(self) -> Kind: ...
+    def spec(self) -> TaskSpec: ...
 
     @property
     def extras(self) -> Extras | None: ...
@@ -196,26 +198,26 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("id", field_types.uuid, None,
         description="A UUID of your choice. Resubmitting the same id and body returns the existing "
         "task."),
-    Option("queue", check_name, "kind.queue", default=DEFAULT_QUEUE,
+    Option("queue", check_name, "spec.queue", default=DEFAULT_QUEUE,
         description="Queue of the task."),
-    Option("priority", _check_priority(), "kind.priority", default="normal",
+    Option("priority", _check_priority(), "spec.priority", default="normal",
         description="Tasks with a higher priority start first: 9 before 0."),
     Option("delay", check_seconds, None, default=0,
         description="Seconds to wait before the first run; cannot be combined with `run_at`."),
     Option("run_at", field_types.instant, None,
         description="Time before which the task does not start; cannot be combined with `delay`."),
-    Option("max_attempts", integer(1, ATTEMPTS_MAX), "kind.policy.max_attempts",
+    Option("max_attempts", integer(1, ATTEMPTS_MAX), "spec.policy.max_attempts",
         description="Number of attempts before the task fails; 4 by default. If the node's "
         "environment sets `MAX_RETRIES`, the default is that value plus 1."),
-    Option("backoff", _check_backoff(), "kind.policy.backoff", show=_show_backoff,
+    Option("backoff", _check_backoff(), "spec.policy.backoff", show=_show_backoff,
         description="Delays between attempts."),
-    Option("timeout", _check_some_seconds, "kind.policy.timeout_ms", show=number,
+    Option("timeout", _check_some_seconds, "spec.policy.timeout_ms", show=number,
         description="Time limit for one attempt, in seconds."),
-    Option("ttl", _check_some_seconds, "kind.policy.ttl_ms", show=number,
+    Option("ttl", _check_some_seconds, "spec.policy.ttl_ms", show=number,
         description="Seconds that the task may wait before it expires."),
-    Option("retention", check_seconds, "kind.policy.retention_ms", default=86_400, show=number,
+    Option("retention", check_seconds, "spec.policy.retention_ms", default=86_400, show=number,
         description="Seconds to keep the task after it has ended."),
-    Option("requires", _check_requires, "kind.requires", default=[], show=list,
+    Option("requires", _check_requires, "spec.requires", default=[], show=list,
         description="Tags that the worker must have."),
     Option("meta", _check_meta, "extras.meta", default={}, show=dict,
         description="Your own key-value pairs of strings, stored with the task and sent to its "
@@ -223,22 +225,22 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("idempotency_key", _check_key, None,
         description="Resubmitting the same key and body returns the existing task. By default, a "
         "key is remembered for 24 hours. It matches only in the queues that the token may see."),
-    Option("argument", text(characters_max=255), "kind.argument", since=3, is_returned=False,
+    Option("argument", text(characters_max=255), "spec.argument", since=3, is_returned=False,
         description="Name of the handler's parameter that gets `data`. If the value is `*`, `data` "
         "must be an object that maps parameter names to values. If omitted, the handler's "
         "signature determines how `data` is passed."),
     Option("key", _check_key, "extras.key", since=3,
         description="Tasks of a queue with the same key run one at a time, in the order in which "
         "they become due."),
-    Option("key_on_failure", _check_holds_key, "kind.holds_key", default="continue", since=3,
+    Option("key_on_failure", _check_holds_key, "spec.holds_key", default="continue", since=3,
         needs="key", show=lambda holds_key: "hold" if holds_key else "continue",
         description="What happens to later tasks with the same `key` if all attempts of this task "
         "fail. With `continue`, they run. With `hold`, they wait until this task is retried or "
         "deleted."),
-    Option("tenant", check_tenant, "kind.tenant", since=3, is_shared=False,
+    Option("tenant", check_tenant, "spec.tenant", since=3, is_shared=False,
         description="The tenant that the task belongs to, for example a customer. A queue starts "
         "its tenants' tasks in rotation."),
-    Option("limits", _check_limits(), "kind.limits", default={}, since=3, show=dict,
+    Option("limits", _check_limits(), "spec.limits", default={}, since=3, show=dict,
         description="Maps the name of each limit that applies to the task to the number of units "
         "that the task uses while it runs."),
     Option("unique", _check_unique(), "extras.unique", since=3, show=_show_unique,
@@ -295,7 +297,7 @@ _DEPENDENT = tuple((option.name, option.needs) for option in _RETURNED if option
 
 def returned(task: StoredOptions) -> dict[str, object]:
     """The options of a task as responses show them. One that does not apply is None."""
-    shown = _returned_of_kind(task.kind).copy()
+    shown = _returned_of_spec(task.spec).copy()
     if task.extras is not None:
         for option in _RETURNED_EXTRAS:
             if (value := task.extras[option.place]) != option.unset:
@@ -307,19 +309,19 @@ def returned(task: StoredOptions) -> dict[str, object]:
 
 
 @lru_cache(maxsize=1_024)
-def _returned_of_kind(kind: Kind) -> dict[str, object]:
-    extras = Extras(meta=kind.meta)
-    return {option.name: option.show(option.stored_in(kind, extras)) for option in _RETURNED}
+def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
+    extras = Extras(meta=spec.meta)
+    return {option.name: option.show(option.stored_in(spec, extras)) for option in _RETURNED}
 
 
 def given(task: StoredOptions) -> dict[str, object]:
     """The options of a task as a submission gives them, without those that it omitted."""
-    kind, extras = task.kind, task.extras or NO_EXTRAS
-    values = ((option, option.stored_in(kind, extras)) for option in STORED)
+    spec, extras = task.spec, task.extras or NO_EXTRAS
+    values = ((option, option.stored_in(spec, extras)) for option in STORED)
     return {
         option.name: option.show(value)
         for option, value in values
-        if (not kind.left_out & option.bit if option.bit else value != option.unset)
+        if (not spec.left_out & option.bit if option.bit else value != option.unset)
     }
 
 
@@ -335,7 +337,7 @@ def rules_needed(tasks: Iterable[StoredOptions], rules: int) -> tuple[int, str] 
         (option.since, option.name)
         for task in tasks
         for option in later
-        if option.stored_in(task.kind, task.extras or NO_EXTRAS) != option.unset
+        if option.stored_in(task.spec, task.extras or NO_EXTRAS) != option.unset
     ]
     if not used:
         return None

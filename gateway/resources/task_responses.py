@@ -188,6 +188,6 @@ def _task_bytes_max(task: TaskView) -> int:
     stored = (task.payload, task.progress, task.result, *exceptions)
     return (
         AROUND_BYTES_MAX
-        + len(pack((task.kind, task.extras, task.error, task.waiting_detail)))
+        + len(pack((task.spec, task.extras, task.error, task.waiting_detail)))
         + sum(map(stored_bytes, stored))
     )

@@ -261,12 +261,12 @@ def _as_known(tasks: Iterable[NewTask], existing: Iterable[TaskView | None]) -> 
 
 
 def _as_first(new: NewTask, first: dict[str, _Data]) -> NewTask:
-    own = _Data(new.payload, new.kind.content_type)
+    own = _Data(new.payload, new.spec.content_type)
     data = first.setdefault(new.id, own)
     if data == own or not is_same(decode_stored(*data), decode_stored(*own)):
         return new
-    kind = new.kind._replace(content_type=data.content_type)
-    return new._replace(payload=data.payload, kind=kind)
+    spec = new.spec._replace(content_type=data.content_type)
+    return new._replace(payload=data.payload, spec=spec)
 
 
 # One task.

@@ -75,7 +75,7 @@ def resubmit(
         for task in machine.state.namespace(DEFAULT_NAMESPACE).listing
         if task.created.index >= from_index
         and (has_finished or not task.status.is_final)
-        and (not queues or task.kind.queue in queues)
+        and (not queues or task.spec.queue in queues)
     )
 
     submission = None if is_dry_run else partial(_submission, machine)
@@ -122,20 +122,20 @@ def _portions(tasks: Iterator[Task]) -> Iterator[list[Task]]:
 
 async def _fate(client: Client, task: Task, patterns: Patterns) -> str:
     """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-    if not matches(patterns, task.kind.queue):
+    if not matches(patterns, task.spec.queue):
         return _HIDDEN
     try:
         await client.task(task.id)
     except RequestRefused as error:
         if error.code != "task_unknown":
             raise
-        return "new" if task.kind.schedule is None else _SCHEDULED
+        return "new" if task.spec.schedule is None else _SCHEDULED
     return "had"
 
 
 def _submission(machine: StateMachine, task: Task) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
-    shown = dict(shown_task(view)) | {"argument": task.kind.argument}
+    shown = dict(shown_task(view)) | {"argument": task.spec.argument}
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
     return options | {"data": decode_stored(view.payload, view.content_type)}

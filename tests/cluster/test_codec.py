@@ -21,9 +21,9 @@ from quorate.cluster.state_machine.new_task import (
     Backoff,
     Extras,
     Idempotency,
-    Kind,
     NewTask,
     Policy,
+    TaskSpec,
     TypeOptions,
     Unique,
     UniqueAmong,
@@ -70,7 +70,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmitEach,
 )
 
-KIND = Kind(
+SPEC = TaskSpec(
     "resize",
     "application/json",
     "images",
@@ -80,11 +80,11 @@ KIND = Kind(
     "theirs",
 )
 TASK = NewTask(
-    "0190", b"\x00\xff", KIND, 5, 6, Extras((("k", "v"),), "00-1", "me"), Idempotency("i", b"d")
+    "0190", b"\x00\xff", SPEC, 5, 6, Extras((("k", "v"),), "00-1", "me"), Idempotency("i", b"d")
 )
 KEYED = NewTask(
     *("0190", b"p"),
-    Kind("t", "json", tenant="a", limits=(("l", 2),), holds_key=True),
+    TaskSpec("t", "json", tenant="a", limits=(("l", 2),), holds_key=True),
     extras=Extras(key="k", unique=Unique(b"d", UniqueAmong.RECENT, 5)),
 )
 PAY = TypeOptions("t", "q", 9, 2, Backoff(1, 2, 3, 4), 7, 8, 9, ("gpu",), (("k", "v"),))
@@ -93,7 +93,7 @@ WANTED = TaskFilter(TaskStatus.FAILED, "q", "t", "w", 1, 2, 3, 4, (("k", "v"),),
 NIGHTLY = Definition(
     Timing(("0 2 * * *",), None, "Europe/Berlin", 1, 2),
     b"p",
-    Kind("t", "json", schedule="nightly"),
+    TaskSpec("t", "json", schedule="nightly"),
     Extras((("k", "v"),)),
     Overlap.QUEUE,
     CatchUp.ALL,
@@ -208,24 +208,24 @@ def test_what_is_read_has_the_machines_types():
     (command,) = codec.unpack_commands([codec.pack_command(Submit((TASK,)))])
 
     (task,) = command.tasks
-    assert (type(task), type(task.kind), type(task.extras)) == (NewTask, Kind, Extras)
-    assert (type(task.kind.policy), type(task.kind.policy.backoff)) == (Policy, Backoff)
+    assert (type(task), type(task.spec), type(task.extras)) == (NewTask, TaskSpec, Extras)
+    assert (type(task.spec.policy), type(task.spec.policy.backoff)) == (Policy, Backoff)
 
 
 def test_fields_that_an_older_program_did_not_write_have_their_defaults():
-    kind = msgpack.packb(["t", "json"])
+    spec = msgpack.packb(["t", "json"])
 
-    read = codec.unpack_commands([msgpack.packb([13]), msgpack.packb([1, [["a", b"", kind]]])])
+    read = codec.unpack_commands([msgpack.packb([13]), msgpack.packb([1, [["a", b"", spec]]])])
 
     assert read == (BeginTerm(), Submit((NewTask.of("a", "t", b"", "json"),)))
 
 
-def test_equal_kinds_are_one_in_memory():
+def test_equal_specs_are_one_in_memory():
     packed = codec.pack_command(Submit((TASK, TASK._replace(id="b"))))
 
     (command,) = codec.unpack_commands([packed])
 
-    assert command.tasks[0].kind is command.tasks[1].kind
+    assert command.tasks[0].spec is command.tasks[1].spec
 
 
 def test_an_entry_reads_as_it_was_written():

@@ -9,7 +9,7 @@ import pytest
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.schedule_planner import MOMENTS_MAX, _plan
 from quorate.cluster.state_machine.commands import Refused, Tick
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import (
     GetSchedule,
@@ -33,8 +33,8 @@ HOUR_MS = 3_600 * SECOND_MS
 
 
 def put(name: str, timing: Timing) -> PutSchedule:
-    kind = Kind("t", "json", schedule=name)
-    return PutSchedule(name, Definition(timing, b"", kind, overlap=Overlap.ALLOW))
+    spec = TaskSpec("t", "json", schedule=name)
+    return PutSchedule(name, Definition(timing, b"", spec, overlap=Overlap.ALLOW))
 
 
 async def create(replica: Replica, name: str, timing: Timing) -> None:

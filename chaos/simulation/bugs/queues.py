@@ -16,7 +16,7 @@ from quorate.chaos.simulation.bugs.patching import (
 )
 from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
 from quorate.cluster.state_machine.records import ready_tasks, type_options
@@ -124,9 +124,9 @@ def _keys_lost_in_snapshots(stack: ExitStack) -> None:
 )
 def _options_in_the_comparison(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
-        return lambda kind: (kind.type, kind.content_type, kind.queue, kind.priority, kind.policy)
+        return lambda spec: (spec.type, spec.content_type, spec.queue, spec.priority, spec.policy)
 
-    replace(stack, submissions, "kind_as_submitted", make)
+    replace(stack, submissions, "spec_as_submitted", make)
 
 
 @planted(
@@ -136,8 +136,8 @@ def _options_in_the_comparison(stack: ExitStack) -> None:
 )
 def _options_over_what_was_given(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def with_options(kind: Kind, options: Any) -> Any:
-            return original(kind._replace(left_out=-1), options)
+        def with_options(spec: TaskSpec, options: Any) -> Any:
+            return original(spec._replace(left_out=-1), options)
 
         return with_options
 

@@ -55,7 +55,7 @@ class LimitAdmin(Client):
         while True:
             await self.rest(self.pause_seconds)
             task = self._named_task()
-            await self._send(Submit((task,), visible=(task.kind.queue,)))
+            await self._send(Submit((task,), visible=(task.spec.queue,)))
             if self.dice.random() < 0.3:
                 await self._send(Cancel(task.id))
             if self.dice.random() < 0.05:

@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.commands import Command
-from quorate.cluster.state_machine.new_task import Kind, Policy
+from quorate.cluster.state_machine.new_task import Policy, TaskSpec
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
 from quorate.cluster.state_machine.schedules.commands import (
     SCHEDULES_FROM,
@@ -53,15 +53,17 @@ class ScheduleAdmin(Client):
     def _put(self, name: str) -> PutSchedule:
         roll = self.dice
         left_out = QUEUE_LEFT_OUT if name == NAMES[0] else 0  # This one follows its type.
-        kind = Kind(TYPES[0], "text/plain", roll.choice(QUEUES), left_out=left_out, schedule=name)
+        spec = TaskSpec(
+            TYPES[0], "text/plain", roll.choice(QUEUES), left_out=left_out, schedule=name
+        )
         if name != NAMES[-1]:
-            kind = kind._replace(policy=Policy(max_attempts=1, timeout_ms=TIMEOUT_MS))
+            spec = spec._replace(policy=Policy(max_attempts=1, timeout_ms=TIMEOUT_MS))
         return PutSchedule(
             name,
             Definition(
                 Timing(every_ms=roll.choice((50, 50, 100, 1_000))),
                 b"",
-                kind,
+                spec,
                 overlap=roll.choice(list(Overlap)),
                 catch_up=roll.choice(list(CatchUp)),
                 jitter_ms=roll.choice((0, 0, 40)),

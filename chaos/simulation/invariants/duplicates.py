@@ -74,7 +74,7 @@ class DuplicatePromises:
             return
         for task, answer in zip(command.tasks, reply.tasks, strict=True):
             if not answer.is_duplicate and self._version >= SCOPES_FROM:
-                self._tenants[task.id] = task.kind.tenant
+                self._tenants[task.id] = task.spec.tenant
             elif answer.task_id != task.id and answer.task_id in self._queues:
                 yield from self._check_duplicate(task, answer.task_id, command.visible)
             if task.idempotency is not None:
@@ -90,7 +90,7 @@ class DuplicatePromises:
         unique = None if task.extras is None else task.extras.unique
         if unique is None or task.idempotency is not None:
             return
-        if unique.in_queue and self._tenants[earlier] != task.kind.tenant:
+        if unique.in_queue and self._tenants[earlier] != task.spec.tenant:
             yield "tasks of different tenants are no duplicates", told
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", told

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
     NO_EXTRAS,
-    Kind,
+    TaskSpec,
     Unique,
     UniqueAmong,
 )
@@ -47,7 +47,7 @@ class _Submitted(NamedTuple):
     """The options with which a task was submitted."""
 
     id: str
-    kind: Kind
+    spec: TaskSpec
     key: str | None
     unique: Unique | None
 
@@ -56,8 +56,8 @@ class _Submitted(NamedTuple):
         """Unique tasks with the same identity are equal for every submitter."""
         if self.unique is None:
             return None
-        tenant = self.kind.tenant if self.unique.in_queue else None
-        return self.kind.queue, self.unique.digest, self.unique.in_queue, tenant
+        tenant = self.spec.tenant if self.unique.in_queue else None
+        return self.spec.queue, self.unique.digest, self.unique.in_queue, tenant
 
 
 class _Share(NamedTuple):
@@ -135,7 +135,7 @@ class FlowPromises:
             if task is None:
                 return  # The task was submitted and removed by the same log entry.
             extras = task.extras or NO_EXTRAS
-            new = _Submitted(task.id, task.kind.plain, extras.key, extras.unique)
+            new = _Submitted(task.id, task.spec.plain, extras.key, extras.unique)
             self._tasks[task.id] = new
             yield from self._check_unique(new)
         submitted = self._tasks.get(event.task_id or "")
@@ -165,8 +165,8 @@ class FlowPromises:
             elif not has_ended and task.id not in unfinished:
                 unfinished.append(task.id)
         if task.key is not None:
-            line = self._lines[task.kind.queue, task.key]
-            is_held = event.kind == "failed" and task.kind.holds_key
+            line = self._lines[task.spec.queue, task.key]
+            is_held = event.kind == "failed" and task.spec.holds_key
             if event.status == "pending" and task.id not in line:
                 line.append(task.id)
             elif has_ended and not is_held and task.id in line:
@@ -201,17 +201,17 @@ class FlowPromises:
         Only a task that differs in nothing else is certainly ahead in line and able to run. If it
         has room already, it may be waiting for a third task, and one that needs as much may pass.
         """
-        kind = task.kind
-        demand = sum(units for _, units in kind.limits)
-        if not self._pending[task.id] or self._queues.get(kind.queue, NO_SETTINGS) != NO_SETTINGS:
+        spec = task.spec
+        demand = sum(units for _, units in spec.limits)
+        if not self._pending[task.id] or self._queues.get(spec.queue, NO_SETTINGS) != NO_SETTINGS:
             return
         taken = {share.limit: share.units for share in self._shares(task)}
         for task_id in takewhile(task.id.__ne__, self._pending):
             other = self._tasks[task_id]
-            is_ahead = self._pending[task_id] and other.kind.priority >= kind.priority
-            if not is_ahead or other.key or len(other.kind.limits) != 1:
+            is_ahead = self._pending[task_id] and other.spec.priority >= spec.priority
+            if not is_ahead or other.key or len(other.spec.limits) != 1:
                 continue
-            if _line_of(other.kind) != _line_of(kind):
+            if _line_of(other.spec) != _line_of(spec):
                 continue
             for limit, units, concurrency, _ in self._shares(other):
                 is_saved = limit in taken and concurrency is not None and 1 < units <= concurrency
@@ -226,7 +226,7 @@ class FlowPromises:
     def _started(self, task: _Submitted, *, is_certain: bool) -> Iterator[Finding]:
         now_ms = self._machine.cluster_time_ms
         if task.key is not None:
-            first = self._lines[task.kind.queue, task.key][0]
+            first = self._lines[task.spec.queue, task.key][0]
             if first != task.id:
                 yield "tasks with a key run in order", f"{task.id} started before {first}"
             if self._is_key_kept(task):
@@ -245,15 +245,15 @@ class FlowPromises:
         self._running[task.id] = task
 
     def _shares(self, task: _Submitted) -> Iterator[_Share]:
-        kind = task.kind
-        queue = self._queues.get(kind.queue, NO_SETTINGS)
-        yield _Share(("queue", kind.queue), 1, queue.max_concurrency, queue.rate)
-        tenant = "tenant", kind.queue, kind.tenant
+        spec = task.spec
+        queue = self._queues.get(spec.queue, NO_SETTINGS)
+        yield _Share(("queue", spec.queue), 1, queue.max_concurrency, queue.rate)
+        tenant = "tenant", spec.queue, spec.tenant
         yield _Share(tenant, 1, queue.tenant_concurrency, queue.tenant_rate)
-        for name, units in kind.limits:
+        for name, units in spec.limits:
             limit = self._limits.get(name)
             if limit is not None:
-                owner = ("limit", name, kind.tenant) if limit.per_tenant else ("limit", name)
+                owner = ("limit", name, spec.tenant) if limit.per_tenant else ("limit", name)
                 yield _Share(owner, units, limit.concurrency, limit.rate)
 
     def _overruns(self) -> list[_Submitted]:
@@ -263,8 +263,8 @@ class FlowPromises:
         ]
 
     def _is_key_kept(self, task: _Submitted) -> bool:
-        kept = [(each.kind.queue, each.key) for each in self._overruns() if each.key is not None]
-        return (task.kind.queue, task.key) in kept
+        kept = [(each.spec.queue, each.key) for each in self._overruns() if each.key is not None]
+        return (task.spec.queue, task.key) in kept
 
     def _used(self, limit: tuple[str | None, ...]) -> int:
         runs = [*self._running.values(), *self._overruns()]
@@ -289,7 +289,7 @@ class FlowPromises:
         room for each other task with a named limit, because units may be saved for that one.
         """
         task = self._tasks[task_id]
-        if task.key is not None and self._lines[task.kind.queue, task.key][0] != task_id:
+        if task.key is not None and self._lines[task.spec.queue, task.key][0] != task_id:
             return False
         if self._is_key_kept(task):
             return False
@@ -307,10 +307,10 @@ class FlowPromises:
         if self._version < SAVINGS_FROM:
             return 0
         others = [self._tasks[task_id] for task_id in self._pending if task_id != task.id]
-        shares = [share for other in others if other.kind.limits for share in self._shares(other)]
+        shares = [share for other in others if other.spec.limits for share in self._shares(other)]
         return max((share.units for share in shares if share.limit == limit), default=0)
 
 
-def _line_of(kind: Kind) -> tuple[object, ...]:
+def _line_of(spec: TaskSpec) -> tuple[object, ...]:
     """Tasks that are equal in these fields start in the order of priority and arrival."""
-    return kind.queue, kind.tenant, kind.type, kind.requires
+    return spec.queue, spec.tenant, spec.type, spec.requires

@@ -245,7 +245,7 @@ class Promises:
             del self._begun[id_]
             for task_id, place in self._places.items():
                 task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
-                queue = None if task is None else task.kind.queue
+                queue = None if task is None else task.spec.queue
                 if place.moved < begun.began and begun.selects(place.status, queue):
                     yield (
                         "a bulk operation covers every task it selects",

@@ -216,10 +216,10 @@ class SchedulePromises:
                 followed.heard_ms = now_ms
 
     def _is_queue_full(self, definition: Definition) -> bool:
-        kind = definition.kind
+        spec = definition.spec
         state = self._machine.state
-        queue = state.namespace(kind.namespace).queues.by_name.get(
-            state.type_options.queue_of(kind)
+        queue = state.namespace(spec.namespace).queues.by_name.get(
+            state.type_options.queue_of(spec)
         )
         if queue is None or queue.settings.max_length is None:
             return False

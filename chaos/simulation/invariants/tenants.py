@@ -68,8 +68,8 @@ class TenantTurns:
         if task is None:
             return  # The task was submitted and removed by the same log entry.
         has_key = task.extras is not None and task.extras.key is not None
-        is_free = not has_key and not task.kind.limits
-        self._tasks[task.id] = _Task(task.kind.queue, task.kind.tenant, is_free)
+        is_free = not has_key and not task.spec.limits
+        self._tasks[task.id] = _Task(task.spec.queue, task.spec.tenant, is_free)
 
     def _is_suspect(self, task_id: str) -> bool:
         task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)

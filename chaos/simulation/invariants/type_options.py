@@ -15,14 +15,14 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, ScheduleChanged
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Fail, Submit
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
-_QUEUE_LEFT_OUT = 1  # This bit of `Kind.left_out` says that no queue was given.
+_QUEUE_LEFT_OUT = 1  # This bit of `TaskSpec.left_out` says that no queue was given.
 _TRIES = 16  # A task may fail permanently once workers have failed to start it this many times.
 
 
@@ -61,16 +61,16 @@ class TypePromises:
 
     def _put(self, command: PutSchedule, event: Event) -> Iterator[Finding]:
         """Check that the event of a schedule has the queue that its tasks get."""
-        expected = self._queue_of(command.definition.kind)
+        expected = self._queue_of(command.definition.spec)
         if self._version >= 4 and event.queue != expected:
             yield (
                 "a schedule's events have the queue of its tasks",
                 f"an event of {command.name} has the queue {event.queue} instead of {expected}",
             )
 
-    def _queue_of(self, kind: Kind) -> str:
-        is_left_out = kind.left_out & _QUEUE_LEFT_OUT
-        return (self._queues.get(kind.type) if is_left_out else None) or kind.queue
+    def _queue_of(self, spec: TaskSpec) -> str:
+        is_left_out = spec.left_out & _QUEUE_LEFT_OUT
+        return (self._queues.get(spec.type) if is_left_out else None) or spec.queue
 
     def _submit(
         self, command: Submit, reply: Any, queues: dict[str | None, str | None]
@@ -85,7 +85,7 @@ class TypePromises:
             return
         for new in command.tasks:
             self._submitted.setdefault(new.id, _body(new))
-            expected = self._queue_of(new.kind)
+            expected = self._queue_of(new.spec)
             if queues.get(new.id, expected) != expected:
                 yield (
                     "only omitted options are taken from the task type",

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
-from quorate.cluster.state_machine.records.tasks import SharedKind
+from quorate.cluster.state_machine.records.tasks import SharedSpec
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     all_queues,
@@ -101,10 +101,10 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     flow.add(limit)
     if known is not None and known.settings.per_tenant == limit.settings.per_tenant:
         _keep_rates(state, known.limiters, limit.limiter)
-    for kind in _running(state, command.namespace):
-        for name, share in kind.limits:
+    for spec in _running(state, command.namespace):
+        for name, share in spec.limits:
             if name == command.name:
-                _count(state, limit.limiter(kind.tenant), share)
+                _count(state, limit.limiter(spec.tenant), share)
     _ask_again(state, key)
     state.happened_to_cluster("limit_changed", error=f"limit {command.name}")
     return SettingsChanged(command.name, is_new=known is None)
@@ -150,9 +150,9 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
         _keep_rates(
             state, former_of_tenants, lambda tenant: tenant_limiter(namespace, queue, tenant)
         )
-        for kind in _running(state, namespace):
-            if kind.queue_record is queue:
-                _count(state, tenant_limiter(namespace, queue, kind.tenant), 1)
+        for spec in _running(state, namespace):
+            if spec.queue_record is queue:
+                _count(state, tenant_limiter(namespace, queue, spec.tenant), 1)
     for partition in state.ready.by_queue.get((namespace, queue.name), ()):
         state.flow.attach(partition, () if queue.limiter is None else ((queue.limiter, 1),))
         for sub_queue in partition.every():
@@ -175,14 +175,14 @@ def _count(state: State, limiter: Limiter, share: int) -> None:
     state.flow.settle(limiter)
 
 
-def _running(state: State, namespace: str) -> Iterator[SharedKind]:
-    """Yield the `SharedKind` record of each run that uses units: leased, or timed out."""
+def _running(state: State, namespace: str) -> Iterator[SharedSpec]:
+    """Yield the `SharedSpec` record of each run that uses units: leased, or timed out."""
     namespace_record = state.namespace(namespace)
     for worker in namespace_record.workers.values():
         for task_id in worker.leases.values():
-            yield namespace_record.tasks[task_id].kind
+            yield namespace_record.tasks[task_id].spec
         for overrun in state.flow.overruns.of_worker(worker.number):
-            yield overrun.kind
+            yield overrun.spec
 
 
 def _ask_again(state: State, key: LimitKey) -> None:

@@ -21,7 +21,7 @@ def check(state: State) -> Iterator[str]:
         for task in namespace_record.tasks.values():
             key = key_of(task)
             if key is not None and _takes_part(task):
-                due[task.kind.queue, key].append(task)
+                due[task.spec.queue, key].append(task)
         for queue in namespace_record.queues:
             yield from _keys(queue, due)
             yield from _settings(queue)
@@ -34,7 +34,7 @@ def check(state: State) -> Iterator[str]:
 
 def _takes_part(task: Task) -> bool:
     """Whether a task holds the lock on its ordering key, or waits for that lock."""
-    is_held = task.status is FAILED and task.has_key and task.kind.holds_key
+    is_held = task.status is FAILED and task.has_key and task.spec.holds_key
     return is_held or not (task.status.is_final or task.status is SCHEDULED)
 
 
@@ -63,9 +63,9 @@ def _limiters(state: State) -> Iterator[str]:
     for namespace in state.namespaces.values():
         for task in namespace.tasks.values():
             if task.status is PROCESSING:
-                used.update(dict(state.flow.limiters_of(task.kind)))
+                used.update(dict(state.flow.limiters_of(task.spec)))
     for overrun in state.flow.overruns.by_deadline:
-        used.update(dict(state.flow.limiters_of(overrun.kind)))
+        used.update(dict(state.flow.limiters_of(overrun.spec)))
     limiters = list(_all_limiters(state))
     for limiter in limiters:
         if limiter.used != used.pop(limiter, 0):

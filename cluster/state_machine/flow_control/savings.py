@@ -50,7 +50,7 @@ def saving_against(state: State, task: Task, likely: Saving | None = None) -> Sa
     """
     if state.machine_version < SAVINGS_FROM:
         return None
-    limiters = state.flow.limiters_of(task.kind)
+    limiters = state.flow.limiters_of(task.spec)
     if likely is not None and _applies(state, likely, task, _units_of(limiters, likely.limiter)):
         return likely
     for limiter, share in limiters:
@@ -66,7 +66,7 @@ def saving_against(state: State, task: Task, likely: Saving | None = None) -> Sa
 
 def _applies(state: State, saving: Saving, task: Task, share: int) -> bool:
     """Whether a saving that was found for another task holds for *task* too."""
-    head = saving.saver.kind.head
+    head = saving.saver.spec.head
     if not share or head is None or head.tasks.first is not saving.saver:
         return False
     return _saved_by_waiting(state, head, task, saving.limiter, share) > 0
@@ -106,7 +106,7 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
     """How many units of *limiter* the first task of *head* needs; 0 if *task* may pass it."""
     saver = _first(head)
     # Without a named limit, a task needs nothing that its competitors do not need as well.
-    if not saver.kind.limits or not _is_ahead(saver, task):
+    if not saver.spec.limits or not _is_ahead(saver, task):
         return 0
     sub_queue = head.offered_in()
     has_slot = _has_worker(sub_queue, with_slot=True)
@@ -118,7 +118,7 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
     # saving from being lost when the two have different workers, and cannot form a cycle.
     if has_slot and not is_blocked and _demand(saver) <= _demand(task):
         return 0
-    limiters = state.flow.limiters_of(saver.kind)
+    limiters = state.flow.limiters_of(saver.spec)
     units = _units_of(limiters, limiter)
     if not _may_save(state, saver, sub_queue, limiter):
         return 0
@@ -130,29 +130,29 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
 def _saved_by_suspect(state: State, suspects: SubQueue, limiter: Limiter, share: int) -> int:
     """Like `_saved_by_waiting`, for a task whose worker was lost. It is ahead of all others."""
     saver = _first(suspects)
-    units = _units_of(state.flow.limiters_of(saver.kind), limiter)
+    units = _units_of(state.flow.limiters_of(saver.spec), limiter)
     is_delayed = units > 1 and not limiter.has_room(share + units)
     return units if is_delayed and _may_save(state, saver, suspects, limiter) else 0
 
 
 def _is_ahead(one: Task, other: Task) -> bool:
     """Whether the scheduler would lease *one* before *other* if both could start."""
-    if one.kind.queue_record is other.kind.queue_record:
+    if one.spec.queue_record is other.spec.queue_record:
         return _order(one) < _order(other)
-    if one.kind.queue_record.shares.weighted:
+    if one.spec.queue_record.shares.weighted:
         return weighted_order(one) < weighted_order(other)
     return one.sort_key < other.sort_key
 
 
 def _order(task: Task) -> int:
-    head = task.kind.head
+    head = task.spec.head
     assert head is not None, "a pending task must have a sub-queue or lane"
     return head.order_of(task.sort_key)
 
 
 def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) -> bool:
     """Whether *saver* can run, and only tasks behind it keep it from other limiters."""
-    for limiter, units in state.flow.limiters_of(saver.kind):
+    for limiter, units in state.flow.limiters_of(saver.spec):
         if limiter.concurrency is not None and units > limiter.concurrency:
             return False
         is_overtaken = limiter.last_sort_key is not None and limiter.last_sort_key > saver.sort_key
@@ -180,7 +180,7 @@ def _has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
 
 
 def _demand(task: Task) -> int:
-    return sum([units for _, units in task.kind.limits])
+    return sum([units for _, units in task.spec.limits])
 
 
 def _units_of(limiters: Limiters, wanted: Limiter) -> int:

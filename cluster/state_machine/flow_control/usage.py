@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.flow_control.savings import SAVINGS_FROM
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.sub_queues import Head, QueuePartition
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
 
@@ -14,26 +14,26 @@ def take(state: State, task: Task) -> None:
 
     Call this before the task is removed from its sub-queue.
     """
-    kind = task.kind
-    queue = kind.queue_record
+    spec = task.spec
+    queue = spec.queue_record
     if queue.tenants is not None:
         is_suspect = task.run is not None and task.run.is_suspect
-        queue.tenants.serve(kind.tenant, is_suspect=is_suspect)
+        queue.tenants.serve(spec.tenant, is_suspect=is_suspect)
     if queue.shares.weighted:
         queue.served = queue.shares.serve(queue.served, queue.settings.weight)
-    if not kind.has_limiters:
+    if not spec.has_limiters:
         return
     flow = state.flow
-    for limiter, share in flow.limiters_of(kind):
+    for limiter, share in flow.limiters_of(spec):
         if state.machine_version >= SAVINGS_FROM:
             limiter.last_sort_key = task.sort_key
         if limiter.take(share, flow.now_ms):
             reopen(state, limiter)
 
 
-def give(state: State, kind: SharedKind) -> None:
+def give(state: State, spec: SharedSpec) -> None:
     """Free the units that a task used, because its lease has ended."""
-    for limiter, share in state.flow.limiters_of(kind):
+    for limiter, share in state.flow.limiters_of(spec):
         if not limiter.give(share):
             continue
         if state.ready.suspects:
@@ -44,17 +44,17 @@ def give(state: State, kind: SharedKind) -> None:
             reopen(state, limiter)
 
 
-def count(state: State, kind: SharedKind) -> None:
+def count(state: State, spec: SharedSpec) -> None:
     """Count a run against its concurrency limits without starting it, such as in a snapshot."""
-    for limiter, share in state.flow.limiters_of(kind):
+    for limiter, share in state.flow.limiters_of(spec):
         limiter.used += share
         reopen(state, limiter)
 
 
-def is_free(state: State, kind: SharedKind) -> bool:
-    """Whether all concurrency and rate limits allow a task of this *kind* to start now."""
+def is_free(state: State, spec: SharedSpec) -> bool:
+    """Whether all concurrency and rate limits allow a task of this *spec* to start now."""
     return all(
-        limiter.admits(share, state.flow.now_ms) for limiter, share in state.flow.limiters_of(kind)
+        limiter.admits(share, state.flow.now_ms) for limiter, share in state.flow.limiters_of(spec)
     )
 
 

@@ -13,11 +13,11 @@ from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import by_sort_key
-from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
 _PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
@@ -33,8 +33,8 @@ _NAMED_PARTS: Final = 4
 def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
-    *keys* is the number of new keys. The records that tasks share (`Kind` and `EntryStamp`) are not
-    included. The function `share` accounts for them later.
+    *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
+    not included. The function `share` accounts for them later.
     """
     need = sizes.KEY_BYTES * keys
     for new in tasks:
@@ -125,21 +125,21 @@ def _first_dead(namespace: Namespace) -> Task | None:
     return namespace.dead.first()
 
 
-def share(state: State, plain: Kind, count: int) -> SharedKind:
-    """Return the `SharedKind` for *count* new tasks.
+def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:
+    """Return the `SharedSpec` for *count* new tasks.
 
     If these are the first tasks to use this record or the current `EntryStamp`, add the size of
     that record to `bytes_used`.
     """
-    kind = state.kinds.find(plain) or state.open_kind(plain)
-    if not kind.tasks:
-        state.bytes_used += sizes.kind_bytes(plain)
-    kind.tasks += count
+    spec = state.specs.find(plain) or state.open_spec(plain)
+    if not spec.tasks:
+        state.bytes_used += sizes.spec_bytes(plain)
+    spec.tasks += count
     now = state.now
     if not now.tasks:
         state.bytes_used += sizes.STAMP_BYTES
     now.tasks += count
-    return kind
+    return spec
 
 
 def count_out(state: State, task: Task) -> None:
@@ -147,11 +147,11 @@ def count_out(state: State, task: Task) -> None:
     size = sizes.task_bytes(task)
     if task.status.is_final:
         state.bytes_ended -= size
-    kind = task.kind
-    kind.tasks -= 1
-    if not kind.tasks:
-        state.kinds.remove(kind)
-        size += sizes.kind_bytes(kind.plain)
+    spec = task.spec
+    spec.tasks -= 1
+    if not spec.tasks:
+        state.specs.remove(spec)
+        size += sizes.spec_bytes(spec.plain)
     task.created.tasks -= 1
     if not task.created.tasks:
         size += sizes.STAMP_BYTES

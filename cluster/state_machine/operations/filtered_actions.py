@@ -83,7 +83,7 @@ def _is_cancellable(task: Task) -> bool:
 
 
 def _cancel(state: State, task: Task) -> None:
-    cancel_and_retry.cancel(state, Cancel(task.id, task.kind.namespace))
+    cancel_and_retry.cancel(state, Cancel(task.id, task.spec.namespace))
 
 
 ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(

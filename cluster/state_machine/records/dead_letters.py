@@ -69,5 +69,5 @@ class DeadLetters:
 
 
 def _keys(task: Task) -> tuple[_Key, ...]:
-    queue, type_ = task.kind.queue, task.kind.type
+    queue, type_ = task.spec.queue, task.spec.type
     return (None, None), (queue, None), (None, type_), (queue, type_)

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 
 
 def _arrival(task: Task) -> int:
-    return arrival_of(task.sort_key, task.kind.priority)
+    return arrival_of(task.sort_key, task.spec.priority)
 
 
 class KeyLine:
@@ -55,7 +55,7 @@ def claim(queue: Queue, task: Task, key: str) -> bool:
 
 def is_held_back(task: Task) -> bool:
     """Whether a due task must wait for a run that has timed out but goes on."""
-    queue = task.kind.queue_record
+    queue = task.spec.queue_record
     return queue.overruns > 0 and (
         key_of(task) in queue.overrun_keys or task.id in queue.overrun_tasks
     )

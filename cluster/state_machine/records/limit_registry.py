@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.sorted_records import Ordered
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue
-    from quorate.cluster.state_machine.records.tasks import SharedKind
+    from quorate.cluster.state_machine.records.tasks import SharedSpec
 
 LimitKey = tuple[str, str]  # Namespace and name.
 # Pairs of a limit's name and the number of its units that a task needs.
@@ -164,19 +164,19 @@ class FlowControl:
             found.append((tenant_limiter(namespace, queue, tenant), 1))
         return tuple(found)
 
-    def limiters_of(self, kind: SharedKind) -> Limiters:
-        """The limiters that apply to tasks of *kind*. The result is cached in *kind*."""
-        if kind.limiters_version == self.version:
-            return kind.limiters
-        queue = kind.queue_record
-        limiters = self.tenant_limiters(kind.namespace, queue, kind.tenant, kind.limits)
-        if kind.limits:
-            limiters = self.shared_limiters(kind.namespace, kind.limits) + limiters
+    def limiters_of(self, spec: SharedSpec) -> Limiters:
+        """The limiters that apply to tasks of *spec*. The result is cached in *spec*."""
+        if spec.limiters_version == self.version:
+            return spec.limiters
+        queue = spec.queue_record
+        limiters = self.tenant_limiters(spec.namespace, queue, spec.tenant, spec.limits)
+        if spec.limits:
+            limiters = self.shared_limiters(spec.namespace, spec.limits) + limiters
         if queue.limiter is not None:
             limiters = (*limiters, (queue.limiter, 1))
         if all(limiter.is_kept for limiter, _ in limiters):
-            kind.limiters = limiters
-            kind.limiters_version = self.version
+            spec.limiters = limiters
+            spec.limiters_version = self.version
         return limiters
 
     def settle(self, limiter: Limiter) -> None:

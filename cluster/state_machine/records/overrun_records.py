@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
-    from quorate.cluster.state_machine.records.tasks import SharedKind
+    from quorate.cluster.state_machine.records.tasks import SharedSpec
 
 
 @dataclass(slots=True, eq=False)
 class Overrun:
     """One overrun. It does not refer to its task, which may be removed first."""
 
-    kind: SharedKind
+    spec: SharedSpec
     token: int  # The token of the lease that has timed out.
     worker: int  # `Worker.number`.
     task_id: str

@@ -19,19 +19,19 @@ from quorate.cluster.state_machine.records.sub_queues import (
     SubQueue,
     SuspectsKey,
 )
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
 QueueKey = tuple[str, str]  # Namespace and queue.
 
 
 def partition_key(task: Task) -> PartitionKey:
     """The key of the queue partition of *task*."""
-    return task.kind.partition_key
+    return task.spec.partition_key
 
 
 def _suspects_key(task: Task) -> SuspectsKey:
     assert task.run is not None, "a suspect must have a Run record"
-    return task.kind.type, task.kind.tenant, task.kind.limits, task.run.suspects_max
+    return task.spec.type, task.spec.tenant, task.spec.limits, task.run.suspects_max
 
 
 class Ready:
@@ -77,14 +77,14 @@ class Ready:
         if not neighbours:
             del self.by_queue[partition.key[:2]]
 
-    def head_for(self, kind: SharedKind, partition: QueuePartition) -> Head:
-        """Return the `SubQueue` or `Lane` for tasks of *kind*, creating it if necessary.
+    def head_for(self, spec: SharedSpec, partition: QueuePartition) -> Head:
+        """Return the `SubQueue` or `Lane` for tasks of *spec*, creating it if necessary.
 
         These lists must never stay empty, so the caller must add a task to a new one.
         """
-        if kind.is_limited:
-            return self._lane(partition, kind)
-        return partition.sub_queues.get(kind.type) or self._sub_queue(partition, kind)
+        if spec.is_limited:
+            return self._lane(partition, spec)
+        return partition.sub_queues.get(spec.type) or self._sub_queue(partition, spec)
 
     def remove(self, task: Task) -> None:
         """Remove *task*, which is no longer pending."""
@@ -92,49 +92,49 @@ class Ready:
         if run is not None and run.is_suspect:
             self._remove_suspect(task)
             return
-        head = task.kind.head
+        head = task.spec.head
         assert head is not None, "a pending task must have a sub-queue or lane"
         head.tasks.remove(task)
         if task.sort_key == head.sort_key:
             head.refresh()
         if head.tasks.first is None:
-            self._close(task.kind, head)
+            self._close(task.spec, head)
 
-    def _sub_queue(self, partition: QueuePartition, kind: SharedKind) -> SubQueue:
-        sub_queue = partition.sub_queues[kind.type] = SubQueue(
-            partition, kind.type, kind.queue_record
+    def _sub_queue(self, partition: QueuePartition, spec: SharedSpec) -> SubQueue:
+        sub_queue = partition.sub_queues[spec.type] = SubQueue(
+            partition, spec.type, spec.queue_record
         )
         partition.count += 1
-        self._join(sub_queue, kind)
+        self._join(sub_queue, spec)
         return sub_queue
 
-    def _lane(self, partition: QueuePartition, kind: SharedKind) -> Lane:
+    def _lane(self, partition: QueuePartition, spec: SharedSpec) -> Lane:
         """Return the `Lane` for tasks that have limits or a tenant, creating it if necessary."""
-        queue = kind.queue_record
-        by_limits = partition.limited.get(kind.type)
+        queue = spec.queue_record
+        by_limits = partition.limited.get(spec.type)
         if by_limits is None:
-            by_limits = partition.limited[kind.type] = {}
-        sub_queue = by_limits.get(kind.limits)
+            by_limits = partition.limited[spec.type] = {}
+        sub_queue = by_limits.get(spec.limits)
         if sub_queue is None:
-            sub_queue = LimitedSubQueue(partition, kind.type, queue, kind.limits)
-            by_limits[kind.limits] = sub_queue
+            sub_queue = LimitedSubQueue(partition, spec.type, queue, spec.limits)
+            by_limits[spec.limits] = sub_queue
             partition.count += 1
-            self.flow.enlist(kind.namespace, sub_queue)
-        lane = sub_queue.lanes.get(kind.tenant)
+            self.flow.enlist(spec.namespace, sub_queue)
+        lane = sub_queue.lanes.get(spec.tenant)
         if lane is None:
-            if kind.tenant is not None and queue.tenants is None:
-                self._begin_sharing(queue, (kind.namespace, kind.queue))
-            lane = sub_queue.lanes[kind.tenant] = Lane(sub_queue, kind.tenant)
-            self._join(lane, kind)
+            if spec.tenant is not None and queue.tenants is None:
+                self._begin_sharing(queue, (spec.namespace, spec.queue))
+            lane = sub_queue.lanes[spec.tenant] = Lane(sub_queue, spec.tenant)
+            self._join(lane, spec)
         return lane
 
-    def _join(self, head: Head, kind: SharedKind) -> None:
+    def _join(self, head: Head, spec: SharedSpec) -> None:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
         if head.queue.tenants is not None:
             head.share = head.queue.tenants.join(head.tenant, head)
-        if kind.has_limiters:
+        if spec.has_limiters:
             limiters = self.flow.tenant_limiters(
-                kind.namespace, head.queue, head.tenant, kind.limits
+                spec.namespace, head.queue, head.tenant, spec.limits
             )
             self.flow.attach(head, limiters)
 
@@ -146,28 +146,28 @@ class Ready:
                 head.share = tenants.join(head.tenant, head)
                 head.refresh()
 
-    def _close(self, kind: SharedKind, head: Head) -> None:
+    def _close(self, spec: SharedSpec, head: Head) -> None:
         """Remove a `SubQueue` or `Lane` that has become empty."""
-        kind.head = None
-        partition = self.partitions[kind.partition_key]
-        queue = kind.queue_record
+        spec.head = None
+        partition = self.partitions[spec.partition_key]
+        queue = spec.queue_record
         if queue.tenants is not None:
             queue.tenants.leave(head.tenant, head)
             if not queue.tenants.by_name:
                 queue.tenants = None
         if head.limiters:
             self.flow.attach(head, ())
-        if kind.is_limited:
-            sub_queue = partition.limited[kind.type][kind.limits]
-            del sub_queue.lanes[kind.tenant]
+        if spec.is_limited:
+            sub_queue = partition.limited[spec.type][spec.limits]
+            del sub_queue.lanes[spec.tenant]
             if not sub_queue.lanes:
-                self.flow.dismiss(kind.namespace, sub_queue)
-                del partition.limited[kind.type][kind.limits]
+                self.flow.dismiss(spec.namespace, sub_queue)
+                del partition.limited[spec.type][spec.limits]
                 partition.count -= 1
-                if not partition.limited[kind.type]:
-                    del partition.limited[kind.type]
+                if not partition.limited[spec.type]:
+                    del partition.limited[spec.type]
         else:
-            del partition.sub_queues[kind.type]
+            del partition.sub_queues[spec.type]
             partition.count -= 1
         self.close_if_idle(partition)
 
@@ -176,17 +176,17 @@ class Ready:
 
         There is one such sub-queue for each combination of type, tenant, limits and `suspects_max`.
         """
-        kind = task.kind
+        spec = task.spec
         key = _suspects_key(task)
         sub_queue = partition.suspects.get(key)
         if sub_queue is None:
-            sub_queue = partition.suspects[key] = SubQueue(partition, kind.type, kind.queue_record)
+            sub_queue = partition.suspects[key] = SubQueue(partition, spec.type, spec.queue_record)
             self.suspects[sub_queue] = None
         sub_queue.tasks.add(task)
 
     def _remove_suspect(self, task: Task) -> None:
-        kind = task.kind
-        partition = self.partitions[kind.partition_key]
+        spec = task.spec
+        partition = self.partitions[spec.partition_key]
         key = _suspects_key(task)
         sub_queue = partition.suspects[key]
         sub_queue.tasks.remove(task)

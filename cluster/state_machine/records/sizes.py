@@ -14,11 +14,11 @@ from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.model import FINAL, RaisedException
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_FIELDS_V3,
-    KIND_FIELDS_V3,
+    SPEC_FIELDS_V3,
     TYPE_OPTIONS_FIELDS_V3,
     Extras,
-    Kind,
     NewTask,
+    TaskSpec,
     TypeOptions,
 )
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -42,15 +42,15 @@ SCHEDULED_BYTES: Final = 150  # Additional size of a task that a schedule submit
 # Size of an `EntryStamp`. It is stored as long as any task
 # that the entry submitted.
 STAMP_BYTES: Final = 187
-# Size of a `Kind` record with its sub-queue, queue partition and counters.
-KIND_BYTES: Final = 1_500
+# Size of a `TaskSpec` record with its sub-queue, queue partition and counters.
+SPEC_BYTES: Final = 1_500
 WORKER_BYTES: Final = 1_000
 # Size of an idempotency key, or of the deduplication record of a unique task.
 KEY_BYTES: Final = 500
 # Additional size of a task with an ordering key: its entry in `Queue.keys`.
 KEYED_BYTES: Final = 500
 UNIQUE_BYTES: Final = 500  # Additional size of a unique task.
-LIMITED_BYTES: Final = 2_000  # Additional size of a `Kind` that has a tenant or limits.
+LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenant or limits.
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
@@ -82,7 +82,7 @@ def task_bytes(task: Task) -> int:
         size += TIMER_BYTES
     if task.extras is not None:
         size += extras_bytes(task.extras)
-    if task.kind.schedule is not None:
+    if task.spec.schedule is not None:
         size += SCHEDULED_BYTES
     if task.run is None:
         return size
@@ -93,11 +93,11 @@ def task_bytes(task: Task) -> int:
 
 def new_task_bytes(new: NewTask) -> int:
     """The size that a submitted task will have once it is added."""
-    _, payload, kind, delay_ms, run_at_ms, extras, _ = new
+    _, payload, spec, delay_ms, run_at_ms, extras, _ = new
     size = _PLAIN_BYTES + len(payload)
-    if delay_ms > 0 or run_at_ms is not None or kind.policy.ttl_ms is not None:
+    if delay_ms > 0 or run_at_ms is not None or spec.policy.ttl_ms is not None:
         size += TIMER_BYTES
-    if kind.schedule is not None:
+    if spec.schedule is not None:
         size += SCHEDULED_BYTES
     return size if extras is None else size + extras_bytes(extras)
 
@@ -158,24 +158,24 @@ def timeline_bytes(timeline: event_history.Packed) -> int:
     return size
 
 
-def kind_bytes(kind: Kind) -> int:
-    """Size of a `Kind` record, which is counted once however many tasks share it."""
-    size = KIND_BYTES + words_bytes(kind)
-    if kind.tenant is not None or kind.limits:
-        size += LIMITED_BYTES + text_bytes(kind.tenant)
+def spec_bytes(spec: TaskSpec) -> int:
+    """Size of a `TaskSpec` record, which is counted once however many tasks share it."""
+    size = SPEC_BYTES + words_bytes(spec)
+    if spec.tenant is not None or spec.limits:
+        size += LIMITED_BYTES + text_bytes(spec.tenant)
     return size
 
 
-def words_bytes(kind: Kind) -> int:
-    """Size of the strings in a `Kind` record."""
+def words_bytes(spec: TaskSpec) -> int:
+    """Size of the strings in a `TaskSpec` record."""
     words: tuple[object, ...] = (
-        kind.type,
-        kind.content_type,
-        kind.queue,
-        kind.namespace,
-        *kind.requires,
+        spec.type,
+        spec.content_type,
+        spec.queue,
+        spec.namespace,
+        *spec.requires,
     )
-    return values_bytes(words + kind[KIND_FIELDS_V3:]) + pairs_bytes(kind.meta)
+    return values_bytes(words + spec[SPEC_FIELDS_V3:]) + pairs_bytes(spec.meta)
 
 
 def type_options_bytes(options: TypeOptions) -> int:

@@ -277,5 +277,5 @@ def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:
 
 def weighted_order(task: Task) -> tuple[int, int, int]:
     """The sort key of a pending task among the tasks of other queues, if queues have weights."""
-    queue = task.kind.queue_record
-    return -task.kind.priority, max(queue.served, queue.shares.clock), task.sort_key
+    queue = task.spec.queue_record
+    return -task.spec.priority, max(queue.served, queue.shares.clock), task.sort_key

@@ -74,13 +74,13 @@ class TaskFilter(NamedTuple):
         if status is not None:
             tasks = [task for task in tasks if task.status is status]
         if queue is not None:
-            tasks = [task for task in tasks if task.kind.queue == queue]
+            tasks = [task for task in tasks if task.spec.queue == queue]
         if type_ is not None:
-            tasks = [task for task in tasks if task.kind.type == type_]
+            tasks = [task for task in tasks if task.spec.type == type_]
         if self.schedule is not None:
-            tasks = [task for task in tasks if task.kind.schedule == self.schedule]
+            tasks = [task for task in tasks if task.spec.schedule == self.schedule]
         if self.tenant is not None:
-            tasks = [task for task in tasks if task.kind.tenant == self.tenant]
+            tasks = [task for task in tasks if task.spec.tenant == self.tenant]
         if self.key is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).key == self.key]
         if self.meta:
@@ -119,14 +119,14 @@ class TaskFilter(NamedTuple):
 def _with_meta(tasks: Sequence[Task], wanted: tuple[Pair, ...]) -> list[Task]:
     """The tasks that have all pairs. More pairs take hardly more time than one."""
     first = wanted[0]
-    found = [task for task in tasks if first in ((task.extras or NO_EXTRAS).meta or task.kind.meta)]
+    found = [task for task in tasks if first in ((task.extras or NO_EXTRAS).meta or task.spec.meta)]
     if len(wanted) == 1:
         return found
     pairs = dict(wanted).items()
     return [
         task
         for task in found
-        if pairs <= dict((task.extras or NO_EXTRAS).meta or task.kind.meta).items()
+        if pairs <= dict((task.extras or NO_EXTRAS).meta or task.spec.meta).items()
     ]
 
 

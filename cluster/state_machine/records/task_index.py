@@ -126,7 +126,7 @@ class Listing:
             tasks = page.tasks[:end]
             if sees is not None:
                 seen = dict.fromkeys(filter(sees, page.queues))
-                tasks = [task for task in tasks if task.kind.queue in seen]
+                tasks = [task for task in tasks if task.spec.queue in seen]
             yield from _looks(reversed(wanted.select(tasks)), wanted)
             yield Look(start, end, None, end * wanted.surcharge)
 
@@ -149,10 +149,10 @@ class Listing:
             if page is None or page.number != number:
                 page = self._pages.get(number) or self._open(number)
             page.tasks.append(task)
-            kind = task.kind
+            spec = task.spec
             page.statuses[task.status] += 1
-            page.queues[kind.queue] = page.queues.get(kind.queue, 0) + 1
-            page.types[kind.type] = page.types.get(kind.type, 0) + 1
+            page.queues[spec.queue] = page.queues.get(spec.queue, 0) + 1
+            page.types[spec.type] = page.types.get(spec.type, 0) + 1
 
     def _open(self, number: int) -> Page:
         page = self._pages[number] = Page(number)
@@ -181,8 +181,8 @@ class Listing:
             self._order.remove(page)
             return
         page.statuses[task.status] -= 1
-        _discount(page.queues, task.kind.queue)
-        _discount(page.types, task.kind.type)
+        _discount(page.queues, task.spec.queue)
+        _discount(page.types, task.spec.type)
 
 
 def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:

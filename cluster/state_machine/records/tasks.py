@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from mypy_extensions import mypyc_attr
 
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, RaisedException, TaskStatus
-from quorate.cluster.state_machine.new_task import Extras, Kind
+from quorate.cluster.state_machine.new_task import Extras, TaskSpec
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
@@ -37,8 +37,8 @@ class EntryStamp:
         return self.index, self.term, self.cluster_ms, self.wall_ms
 
 
-class SharedKind:
-    """The fields that many tasks share (a `Kind`), as one record that all these tasks refer to.
+class SharedSpec:
+    """The fields that many tasks share (a `TaskSpec`), as one record that all these tasks refer to.
 
     The record also refers directly to the namespace and the queue, to avoid repeated lookups.
     """
@@ -70,7 +70,7 @@ class SharedKind:
         "type",
     )
 
-    def __init__(self, plain: Kind, namespace: Namespace, queue: Queue) -> None:
+    def __init__(self, plain: TaskSpec, namespace: Namespace, queue: Queue) -> None:
         self.plain = plain
         self.type = plain.type
         self.content_type = plain.content_type
@@ -133,32 +133,32 @@ class SharedKind:
         return repr(self.plain)
 
 
-class Kinds:
-    """The `SharedKind` records of all stored tasks. Tasks with equal `Kind` values share one."""
+class SharedSpecs:
+    """The `SharedSpec` records of all stored tasks. Tasks with equal specs share one."""
 
     __slots__ = ("_newest", "shared")
 
     def __init__(self) -> None:
-        self.shared: dict[Kind, SharedKind] = {}
+        self.shared: dict[TaskSpec, SharedSpec] = {}
         # A cache of the record that was looked up last for each tenant. The next task usually needs
-        # the same record, and an identity check is much faster than hashing a `Kind`.
-        self._newest: dict[str | None, SharedKind] = {}
+        # the same record, and an identity check is much faster than hashing a `TaskSpec`.
+        self._newest: dict[str | None, SharedSpec] = {}
 
-    def find(self, kind: Kind) -> SharedKind | None:
-        """The shared record for *kind*, or None if no stored task uses one."""
-        newest = self._newest.get(kind.tenant)
-        if newest is not None and newest.plain is kind:
+    def find(self, spec: TaskSpec) -> SharedSpec | None:
+        """The shared record for *spec*, or None if no stored task uses one."""
+        newest = self._newest.get(spec.tenant)
+        if newest is not None and newest.plain is spec:
             return newest
-        shared = self.shared.get(kind)
+        shared = self.shared.get(spec)
         if shared is not None:
-            self._newest[kind.tenant] = shared
+            self._newest[spec.tenant] = shared
         return shared
 
-    def add(self, shared: SharedKind) -> None:
+    def add(self, shared: SharedSpec) -> None:
         """Add a new record, before the first task uses it."""
         self.shared[shared.plain] = self._newest[shared.tenant] = shared
 
-    def remove(self, shared: SharedKind) -> None:
+    def remove(self, shared: SharedSpec) -> None:
         """Remove a record after the last task that used it was removed."""
         del self.shared[shared.plain]
         if self._newest.get(shared.tenant) is shared:
@@ -223,7 +223,7 @@ class Task:
 
     id: str
     payload: bytes
-    kind: SharedKind
+    spec: SharedSpec
     extras: Extras | None
     status: TaskStatus
     created: EntryStamp
@@ -244,14 +244,14 @@ class Task:
 
 
 def blank_task(
-    id_: str, payload: bytes, kind: SharedKind, created: EntryStamp, number: int
+    id_: str, payload: bytes, spec: SharedSpec, created: EntryStamp, number: int
 ) -> Task:
     """Return a pending task with default values.
 
     Unlike `Task.__init__`, this function can be compiled by mypyc.
     """
     task = Task.__new__(Task)
-    task.id, task.payload, task.kind = id_, payload, kind
+    task.id, task.payload, task.spec = id_, payload, spec
     task.status, task.created, task.number, task.sort_key = PENDING, created, number, 0
     task.extras = task.run_at_ms = task.expires_at_ms = task.run = task.timer = None
     task.is_dated = task.has_key = task.is_past_date = False

@@ -16,7 +16,7 @@ _UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
 
 def has_text(task: Task, text: str) -> bool:
     """Whether *text* is in the data, the result or the error of *task*."""
-    if payloads.contains(task.payload, task.kind.content_type, text):
+    if payloads.contains(task.payload, task.spec.content_type, text):
         return True
     run = task.run
     if run is None:
@@ -37,7 +37,7 @@ def work_of(task: Task) -> int:
 
 def surcharge_of_text(task: Task, text: str) -> int:
     """What `has_text` may cost beyond `work_of`, because it unpacks msgpack."""
-    size = payloads.unpacked_bytes(task.payload, task.kind.content_type, text)
+    size = payloads.unpacked_bytes(task.payload, task.spec.content_type, text)
     if task.run is not None:
         size += payloads.unpacked_bytes(task.run.result, task.run.result_content_type, text)
     return size // _UNPACKED_BYTES_A_LOOK

@@ -13,9 +13,9 @@ from typing import Any, Final
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
     POLICY,
-    Kind,
     NewTask,
     Policy,
+    TaskSpec,
     TypeOptions,
     replaceable_values,
 )
@@ -30,10 +30,10 @@ QUEUE_LEFT_OUT: Final = LEFT_OUT_BITS["queue"]
 _PLACES: Final = [
     (bit, True, Policy._fields.index(name))
     if name in Policy._fields
-    else (bit, False, Kind._fields.index(name))
+    else (bit, False, TaskSpec._fields.index(name))
     for name, bit in LEFT_OUT_BITS.items()
 ]
-_SUBMITTED: Final = Kind._fields.index("submitted")
+_SUBMITTED: Final = TaskSpec._fields.index("submitted")
 
 _new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -47,7 +47,7 @@ class OptionsByType:
         self.bytes_used = 0  # As estimated by `records/sizes.py`.
         self._by_type: dict[tuple[str, str], TypeOptions] = {}  # By namespace and type.
         # A cache of the last call of `_applied`: its argument and its result.
-        self._newest: tuple[Kind, Kind] | None = None
+        self._newest: tuple[TaskSpec, TaskSpec] | None = None
 
     def items(self) -> Iterator[tuple[str, TypeOptions]]:
         """All options in order, each with its namespace."""
@@ -75,44 +75,44 @@ class OptionsByType:
 
     def apply(self, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
         """Return the tasks, with omitted options filled in from the options of their types."""
-        kinds = [self._applied(new.kind) for new in tasks]
+        specs = [self._applied(new.spec) for new in tasks]
         return tuple(
             [
-                new if kind is new.kind else _new(NewTask, (new.id, new.payload, kind, *new[3:]))
-                for new, kind in zip(tasks, kinds, strict=True)
+                new if spec is new.spec else _new(NewTask, (new.id, new.payload, spec, *new[3:]))
+                for new, spec in zip(tasks, specs, strict=True)
             ]
         )
 
-    def queue_of(self, kind: Kind) -> str:
-        """The queue that a task of this *kind* would get if it were submitted now."""
-        options = self._by_type.get((kind.namespace, kind.type))
-        if options is None or options.queue is None or not kind.left_out & QUEUE_LEFT_OUT:
-            return kind.queue
+    def queue_of(self, spec: TaskSpec) -> str:
+        """The queue that a task of this *spec* would get if it were submitted now."""
+        options = self._by_type.get((spec.namespace, spec.type))
+        if options is None or options.queue is None or not spec.left_out & QUEUE_LEFT_OUT:
+            return spec.queue
         return options.queue
 
-    def _applied(self, kind: Kind) -> Kind:
+    def _applied(self, spec: TaskSpec) -> TaskSpec:
         newest = self._newest
-        if newest is not None and newest[0] is kind:
+        if newest is not None and newest[0] is spec:
             return newest[1]
-        options = self._by_type.get((kind.namespace, kind.type)) if kind.left_out else None
-        applied = kind if options is None else _with_options(kind, options)
-        self._newest = kind, applied
+        options = self._by_type.get((spec.namespace, spec.type)) if spec.left_out else None
+        applied = spec if options is None else _with_options(spec, options)
+        self._newest = spec, applied
         return applied
 
 
-def _with_options(kind: Kind, options: TypeOptions) -> Kind:
-    """Return *kind*, with omitted options filled in from *options*.
+def _with_options(spec: TaskSpec, options: TypeOptions) -> TaskSpec:
+    """Return *spec*, with omitted options filled in from *options*.
 
-    If no value changes, the result is *kind* itself rather than a copy.
+    If no value changes, the result is *spec* itself rather than a copy.
     """
-    values: list[Any] = list(kind)
-    policy: list[Any] = list(kind.policy)
+    values: list[Any] = list(spec)
+    policy: list[Any] = list(spec.policy)
     for (bit, is_in_policy, position), value in zip(_PLACES, options[1:], strict=True):
-        if value is not None and kind.left_out & bit:
+        if value is not None and spec.left_out & bit:
             (policy if is_in_policy else values)[position] = value
     values[POLICY] = _new(Policy, policy)
-    if tuple(values) == kind:
-        return kind
-    values[_SUBMITTED] = replaceable_values(kind)
-    applied: Kind = _new(Kind, values)
+    if tuple(values) == spec:
+        return spec
+    values[_SUBMITTED] = replaceable_values(spec)
+    applied: TaskSpec = _new(TaskSpec, values)
     return applied

@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.new_task import Kind, Unique
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.new_task import TaskSpec, Unique
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queue name ("" if the task is unique across queues), and digest.
@@ -40,14 +40,14 @@ class RecentSubmission(NamedTuple):
         return self.task_id == task.id and self.created_ms == task.created.wall_ms
 
 
-def unique_key(kind: Kind | SharedKind, unique: Unique) -> UniqueKey:
+def unique_key(spec: TaskSpec | SharedSpec, unique: Unique) -> UniqueKey:
     """The deduplication key. Only tasks with the same key can count as equal."""
-    return kind.namespace, kind.queue if unique.in_queue else "", unique.digest
+    return spec.namespace, spec.queue if unique.in_queue else "", unique.digest
 
 
-def scope_of(kind: Kind | SharedKind, unique: Unique) -> str:
+def scope_of(spec: TaskSpec | SharedSpec, unique: Unique) -> str:
     """The scope of a unique task. It is "" for a task without a tenant."""
-    return (kind.tenant or "") if unique.in_queue else kind.queue
+    return (spec.tenant or "") if unique.in_queue else spec.queue
 
 
 def _by_end(submission: RecentSubmission) -> tuple[int, UniqueKey, bool, str]:
@@ -75,12 +75,12 @@ class UniqueTasks:
 
     def opened(self, task: Task, unique: Unique) -> None:
         """Record that a unique task was submitted or is retried."""
-        by_scope = self.unfinished.setdefault(unique_key(task.kind, unique), {})
-        by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
+        by_scope = self.unfinished.setdefault(unique_key(task.spec, unique), {})
+        by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
 
     def ended(self, task: Task, unique: Unique) -> None:
         """Record that a unique task has ended."""
-        key, scope = unique_key(task.kind, unique), scope_of(task.kind, unique)
+        key, scope = unique_key(task.spec, unique), scope_of(task.spec, unique)
         by_scope = self.unfinished[key]
         del by_scope[scope][task.id]
         if not by_scope[scope]:

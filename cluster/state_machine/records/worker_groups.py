@@ -16,7 +16,7 @@ from typing import Final
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue, next_of
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -224,18 +224,18 @@ class WorkerGroups:
         worker.free_slots = 0
         self.set_free_slots(worker, free_slots)
 
-    def wait(self, kind: SharedKind, tasks: list[Task], ready: Ready) -> None:
-        """Add pending tasks that share one `Kind`. *tasks* must be sorted by `sort_key`.
+    def wait(self, spec: SharedSpec, tasks: list[Task], ready: Ready) -> None:
+        """Add pending tasks that share one `TaskSpec`. *tasks* must be sorted by `sort_key`.
 
         The next scheduler pass needs to include them only if a worker has free slots now. When a
         worker frees a slot later, the scheduler runs again anyway.
         """
-        head = kind.head
+        head = spec.head
         # If the cached list `head` is empty, it has already been removed from its partition and
         # cannot be reused.
         if head is None or head.tasks.first is None:
-            partition = ready.partitions.get(kind.partition_key) or self._open(kind, ready)
-            head = kind.head = ready.head_for(kind, partition)
+            partition = ready.partitions.get(spec.partition_key) or self._open(spec, ready)
+            head = spec.head = ready.head_for(spec, partition)
         head.tasks.extend(tasks)
         if head.sort_key is None or tasks[0].sort_key < head.sort_key:
             head.refresh()
@@ -254,12 +254,12 @@ class WorkerGroups:
 
     def wait_apart(self, task: Task, ready: Ready) -> None:
         """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
-        kind = task.kind
-        ready.add_suspect(ready.partitions.get(kind.partition_key) or self._open(kind, ready), task)
+        spec = task.spec
+        ready.add_suspect(ready.partitions.get(spec.partition_key) or self._open(spec, ready), task)
 
-    def _open(self, kind: SharedKind, ready: Ready) -> QueuePartition:
-        key = kind.partition_key
-        partition = ready.open(key, kind.queue_record)
+    def _open(self, spec: SharedSpec, ready: Ready) -> QueuePartition:
+        key = spec.partition_key
+        partition = ready.open(key, spec.queue_record)
         for group in self.by_queue.get(key[:2], ()):
             self._attend(group, partition)
         return partition

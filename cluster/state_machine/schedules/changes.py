@@ -8,7 +8,7 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules import due_occurrences
@@ -41,11 +41,11 @@ SCHEDULES_MAX = 100_000  # The maximum number of schedules across all namespaces
 
 
 def _of_definition(command: PutSchedule) -> Scope:
-    def with_kind(kind: Kind) -> PutSchedule:
-        return replace(command, definition=command.definition._replace(kind=kind))
+    def with_spec(spec: TaskSpec) -> PutSchedule:
+        return replace(command, definition=command.definition._replace(spec=spec))
 
     name = ChoosesName(GetSchedule(command.name), command.name, Refusal.ID_CONFLICT)
-    return AddsTasksLater(command.definition.kind, with_kind), name
+    return AddsTasksLater(command.definition.spec, with_spec), name
 
 
 def _of_name(command: DeleteSchedule | PauseSchedule | ResumeSchedule | RunSchedule) -> Scope:
@@ -193,7 +193,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     if schedule is None:
         return _unknown(command.name)
     task = state.task(command.namespace, command.task_id)
-    if task is not None and task.kind.schedule == schedule.name:
+    if task is not None and task.spec.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
     now_ms = calendar.date_ms(state, state.now.wall_ms)
     return due_occurrences.submit(state, schedule, now_ms, command.task_id)

@@ -42,7 +42,7 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
         definition = self.definition
-        task = NewTask("", definition.payload, definition.kind, extras=definition.extras)
+        task = NewTask("", definition.payload, definition.spec, extras=definition.extras)
         return {
             "name": self.name,
             "timing": summarized(definition.timing._asdict()),

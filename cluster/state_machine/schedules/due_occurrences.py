@@ -198,7 +198,7 @@ def submit(
 ) -> SubmittedTask | Refused:
     """Submit a task of *schedule* with this id."""
     definition = schedule.definition
-    new = NewTask(task_id, definition.payload, definition.kind, 0, occurrence_ms, definition.extras)
+    new = NewTask(task_id, definition.payload, definition.spec, 0, occurrence_ms, definition.extras)
     reply = submissions.submit(state, Submit((new,)))
     if isinstance(reply, Refused):
         return reply
@@ -227,7 +227,7 @@ def _miss(state: State, schedule: Schedule, count: int) -> None:
 
 def happened(state: State, kind: str, schedule: Schedule, why: str | None = None) -> None:
     """Add an event about *schedule*. Its queue decides which tokens may read the event."""
-    task_kind = schedule.definition.kind
+    task_spec = schedule.definition.spec
     is_resolved = state.machine_version >= TYPE_QUEUES_FROM
-    queue = state.type_options.queue_of(task_kind) if is_resolved else task_kind.queue
+    queue = state.type_options.queue_of(task_spec) if is_resolved else task_spec.queue
     state.happened_to_cluster(kind, schedule=schedule.name, queue=queue, error=why)

@@ -16,7 +16,7 @@ def check(state: State) -> Iterator[str]:
     yield from _overruns(state)
     yield from _collections(state)
     for key, schedule in state.of(Schedules).by_key.items():
-        if key != schedule.key or schedule.definition.kind.schedule != schedule.name:
+        if key != schedule.key or schedule.definition.spec.schedule != schedule.name:
             yield f"schedule {schedule.name} is stored under the key {key}"
         yield from _occurrences(state, schedule)
 
@@ -26,8 +26,8 @@ def _open_tasks(state: State) -> Iterator[str]:
     expected: dict[tuple[str, str], list[str]] = {}
     for namespace, namespace_record in state.namespaces.items():
         for task in namespace_record.tasks.values():
-            if task.kind.schedule is not None and not task.status.is_final:
-                expected.setdefault((namespace, task.kind.schedule), []).append(task.id)
+            if task.spec.schedule is not None and not task.status.is_final:
+                expected.setdefault((namespace, task.spec.schedule), []).append(task.id)
     there = {key: sorted(tasks) for key, tasks in state.of(Schedules).open_tasks.items()}
     if there != {key: sorted(tasks) for key, tasks in expected.items()}:
         yield f"schedules.open_tasks is {there}, expected {expected}"
@@ -35,8 +35,8 @@ def _open_tasks(state: State) -> Iterator[str]:
 
 def _overruns(state: State) -> Iterator[str]:
     """`overruns` counts the runs of each schedule that have timed out but may go on."""
-    kinds = [each.kind for each in state.flow.overruns.by_deadline]
-    expected = Counter((kind.namespace, kind.schedule) for kind in kinds if kind.schedule)
+    specs = [each.spec for each in state.flow.overruns.by_deadline]
+    expected = Counter((spec.namespace, spec.schedule) for spec in specs if spec.schedule)
     if expected != state.of(Schedules).overruns:
         yield "the schedules do not match their overruns"
 

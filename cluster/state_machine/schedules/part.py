@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.parts import (
     Timer,
     batches,
 )
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
@@ -50,24 +50,24 @@ def _load(loading: Loading, *rows: Row) -> None:
 
 
 def _task_opened(state: State, task: Task) -> None:
-    if task.kind.schedule is not None:
+    if task.spec.schedule is not None:
         state.of(Schedules).task_opened(task)
 
 
 def _task_ended(state: State, task: Task) -> None:
-    if task.kind.schedule is not None:
+    if task.spec.schedule is not None:
         state.of(Schedules).task_ended(task)
 
 
-def _overrun_changed(state: State, kind: SharedKind, change: int) -> None:
-    if kind.schedule is not None:
-        state.of(Schedules).count_overrun((kind.namespace, kind.schedule), change)
+def _overrun_changed(state: State, spec: SharedSpec, change: int) -> None:
+    if spec.schedule is not None:
+        state.of(Schedules).count_overrun((spec.namespace, spec.schedule), change)
 
 
-def _forbids_overlap(state: State, kind: SharedKind) -> bool:
-    if kind.schedule is None:
+def _forbids_overlap(state: State, spec: SharedSpec) -> bool:
+    if spec.schedule is None:
         return False
-    schedule = state.of(Schedules).by_key.get((kind.namespace, kind.schedule))
+    schedule = state.of(Schedules).by_key.get((spec.namespace, spec.schedule))
     return schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
 
 

@@ -152,7 +152,7 @@ def list_page(state: State, query: ListSchedules) -> SchedulePage:
         takewhile(lambda schedule: schedule.namespace == query.namespace, later),
         query.limit,
         key=lambda schedule: schedule.name,
-        is_wanted=lambda schedule: sees is None or sees(queue_of(schedule.definition.kind)),
+        is_wanted=lambda schedule: sees is None or sees(queue_of(schedule.definition.spec)),
     )
     return SchedulePage(tuple([_view(state, schedule) for schedule in schedules]), following)
 
@@ -208,7 +208,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
     return ScheduleView(
         name=schedule.name,
         definition=schedule.definition,
-        queue=state.type_options.queue_of(schedule.definition.kind),
+        queue=state.type_options.queue_of(schedule.definition.spec),
         is_paused=schedule.is_paused,
         note=schedule.note,
         after_ms=schedule.after_ms,

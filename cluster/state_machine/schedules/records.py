@@ -16,7 +16,12 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.model import due_key
-from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
+from quorate.cluster.state_machine.new_task import (
+    Extras,
+    TaskSpec,
+    values_of_extras,
+    values_of_spec,
+)
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -63,7 +68,7 @@ class Definition(NamedTuple):
 
     timing: Timing
     payload: bytes
-    kind: Kind  # `kind.schedule` is the name of this schedule.
+    spec: TaskSpec  # `spec.schedule` is the name of this schedule.
     extras: Extras | None = None
     overlap: Overlap = Overlap.SKIP
     catch_up: CatchUp = CatchUp.LATEST
@@ -72,11 +77,11 @@ class Definition(NamedTuple):
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Definition:
         """Build a definition from deserialized *values*. This is the inverse of `plain`."""
-        timing, payload, kind, extras, overlap, catch_up, jitter_ms = values
+        timing, payload, spec, extras, overlap, catch_up, jitter_ms = values
         return cls(
             Timing(*timing),
             payload,
-            Kind.of_plain(kind),
+            TaskSpec.of_plain(spec),
             None if extras is None else Extras.of_plain(extras),
             Overlap(overlap),
             CatchUp(catch_up),
@@ -87,7 +92,7 @@ class Definition(NamedTuple):
     def plain(self) -> tuple[Any, ...]:
         """The values to pack."""
         extras = values_of_extras(self.extras)
-        return self.timing, self.payload, values_of_kind(self.kind), extras, *self[4:]
+        return self.timing, self.payload, values_of_spec(self.spec), extras, *self[4:]
 
 
 @dataclass(slots=True, eq=False)
@@ -317,9 +322,9 @@ class Schedules:
 
 
 def _key_of(task: Task) -> ScheduleKey:
-    name = task.kind.schedule
+    name = task.spec.schedule
     assert name is not None, "only tasks of schedules are recorded"
-    return task.kind.namespace, name
+    return task.spec.namespace, name
 
 
 def _start_ms(schedule: Schedule) -> int:

@@ -22,6 +22,6 @@ def schedule_bytes(schedule: Schedule) -> int:
 
 def definition_bytes(definition: Definition) -> int:
     """Size of a schedule's definition."""
-    size = words_bytes(definition.kind) + blob_bytes(definition.payload)
+    size = words_bytes(definition.spec) + blob_bytes(definition.payload)
     size += sum(map(text_bytes, definition.timing.cron))
     return size if definition.extras is None else size + extras_bytes(definition.extras)

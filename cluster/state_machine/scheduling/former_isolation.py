@@ -61,7 +61,7 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         token = run.lease_token
         # A task that was blamed for a crash is queued behind the other suspects, which are less
         # likely to crash a worker.
-        sort_key = transitions.next_sort_key(state, task.kind.priority) if run.killed else None
+        sort_key = transitions.next_sort_key(state, task.spec.priority) if run.killed else None
         leases.give_back(state, task, why="worker lost", sort_key=sort_key)
         if task.status is PENDING:
             run.late_token = token

@@ -44,7 +44,7 @@ def _pending(state: State) -> Iterator[str]:
         is_ready = (task.has_key or key_of(task) is None) and not keys.is_held_back(task)
         if waiting[task.number] != is_ready:
             yield f"task {task.id} is in {waiting[task.number]} sub-queues, expected {is_ready:d}"
-        arrival = arrival_of(task.sort_key, task.kind.priority)
+        arrival = arrival_of(task.sort_key, task.spec.priority)
         if not 0 < arrival <= state.newest_arrival or arrival % ARRIVAL_STEP:
             yield (
                 f"task {task.id} has arrival number {arrival}, "
@@ -120,12 +120,12 @@ def _tasks(
     for task in tasks:
         if is_apart != (task.run is not None and task.run.is_suspect):
             yield f"task {task.id}: is_suspect does not match its sub-queue"
-        if (type_, partition.key) != (task.kind.type, partition_key(task)):
+        if (type_, partition.key) != (task.spec.type, partition_key(task)):
             yield f"task {task.id} is in the sub-queue of another type"
         if task.status is not TaskStatus.PENDING:
             yield f"task {task.id} is {task.status}, but in a sub-queue"
-        if not is_apart and task.kind.head is not head:
-            yield f"task {task.id} is not in the sub-queue or lane that kind.head points to"
+        if not is_apart and task.spec.head is not head:
+            yield f"task {task.id} is not in the sub-queue or lane that spec.head points to"
 
 
 def _groups(state: State) -> Iterator[str]:

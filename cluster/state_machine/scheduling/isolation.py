@@ -114,7 +114,7 @@ def is_admitted(state: State, sub_queue: SubQueue) -> bool:
     can then start as soon as the limits allow.
     """
     first = sub_queue.tasks.first
-    return first is not None and usage.is_free(state, first.kind)
+    return first is not None and usage.is_free(state, first.spec)
 
 
 def groups_of(sub_queue: SubQueue) -> list[WorkerGroup]:
@@ -192,8 +192,8 @@ def _is_trial_running(state: State, groups: list[WorkerGroup]) -> bool:
 
 def _is_overdue(state: State, sub_queue: SubQueue) -> bool:
     task, _ = _first(sub_queue)
-    since_ms = arrival_of(task.sort_key, task.kind.priority) // ARRIVALS_PER_MS
-    return task.kind.has_limiters and since_ms + LIMITED_WAIT_MS <= state.now.cluster_ms
+    since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS
+    return task.spec.has_limiters and since_ms + LIMITED_WAIT_MS <= state.now.cluster_ms
 
 
 def _is_drained(state: State, worker: Worker) -> bool:

@@ -184,7 +184,7 @@ def list_queues(state: State, query: ListQueues) -> QueuePage:
 def _running(state: State, task: Task) -> RunningTask:
     run = task.run
     assert run is not None, "a leased task must have a Run record"
-    return RunningTask(task.id, task.kind.type, calendar.date_ms(state, run.started_at_ms))
+    return RunningTask(task.id, task.spec.type, calendar.date_ms(state, run.started_at_ms))
 
 
 def _worker(state: State, worker: Worker) -> WorkerView:

@@ -26,7 +26,7 @@ def _queues(namespace: str, namespace_record: Namespace) -> Iterator[str]:
     queues = namespace_record.queues
     tasks: dict[str, list[Task]] = {}
     for task in namespace_record.listing:
-        tasks.setdefault(task.kind.queue, []).append(task)
+        tasks.setdefault(task.spec.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
     settled = [queue.name for queue in queues.by_name.values() if queue.settings != NO_SETTINGS]
     overrun = [queue.name for queue in queues.by_name.values() if queue.overruns]
@@ -56,7 +56,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
     if sorted(waiting, key=by_sort_key) != sorted(pending, key=by_sort_key):
         yield f"queue {name}: its per-priority lists do not match its pending tasks"
     for priority, level in queue.pending.items():
-        sort_keys = [task.sort_key for task in level if task.kind.priority == priority]
+        sort_keys = [task.sort_key for task in level if task.spec.priority == priority]
         if len(sort_keys) != len(level) or sort_keys != sorted(sort_keys):
             yield f"queue {name}: the list for priority {priority} is unsorted or has wrong tasks"
 

@@ -134,7 +134,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -
     if run is not None and run.unstarted_by:
         worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
     if task.expires_at_ms is None or not transitions.is_expired(state, task):
-        if not (task.kind.has_limiters and _yields(state, task, sub_queue, hidden)):
+        if not (task.spec.has_limiters and _yields(state, task, sub_queue, hidden)):
             suspect = _suspect_before(state, task, worker)
             if suspect is None:
                 leases.grant(state, task, worker)
@@ -153,7 +153,7 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
     if saving is None:
         return False
-    head = sub_queue if saving.limiter.siblings is None else task.kind.head
+    head = sub_queue if saving.limiter.siblings is None else task.spec.head
     assert head is not None, "a pending task must have a sub-queue or lane"
     head.is_yielding = True
     head.refresh()
@@ -235,10 +235,10 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
 
 
 def _may_wait_in_worker(state: State, task: Task) -> bool:
-    kind = task.kind
+    spec = task.spec
     # Ordering keys, limits and timeouts take effect when a task is leased. A task that has any of
     # them must therefore start at once, and cannot be prefetched.
-    if task.has_key or kind.has_limiters or kind.policy.timeout_ms is not None:
+    if task.has_key or spec.has_limiters or spec.policy.timeout_ms is not None:
         return False
     run = task.run
     # A task whose last worker was lost may have caused the crash. Do not prefetch it. Prefetched

@@ -98,7 +98,7 @@ def list_failures(state: State, query: ListFailures) -> Failures:
             examined += work_of(task) + surcharge_of_text(task, wanted.text)
             if not has_text(task, wanted.text):
                 continue
-        groups.setdefault((task.kind.type, pattern), []).append(task)
+        groups.setdefault((task.spec.type, pattern), []).append(task)
     found = [
         _group(state, pattern, failed, query.until_ms) for (_, pattern), failed in groups.items()
     ]
@@ -133,7 +133,7 @@ def _group(state: State, pattern: str, tasks: list[Task], until_ms: int) -> Fail
     line = lines.pop()
     is_shown = not lines and len(line) <= PATTERN_CHARACTERS_MAX
     return FailureGroup(
-        type=tasks[0].kind.type,
+        type=tasks[0].spec.type,
         pattern=pattern,
         error=line if is_shown else pattern,
         failures=len(tasks),

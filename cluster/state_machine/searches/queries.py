@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.model import RaisedException, TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, Kind
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.paging import page_of
@@ -41,7 +41,7 @@ class TaskView(NamedTuple):
     content_type: str
     queue: str
     priority: int
-    kind: Kind  # This record and the next have all options of the task.
+    spec: TaskSpec  # This record and the next have all options of the task.
     extras: Extras | None
     meta: tuple[tuple[str, str], ...]  # The task's own metadata, or else that of its type.
     traceparent: str | None
@@ -201,20 +201,20 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
 
 def task_view(state: State, task: Task) -> TaskView:
     """A copy of the task."""
-    kind = task.kind
+    spec = task.spec
     extras = task.extras or NO_EXTRAS
     run = task.run or _NO_RUN
     reason, detail = waiting(state, task)
     return TaskView(
         id=task.id,
-        type=kind.type,
+        type=spec.type,
         payload=payloads.read(task.payload),
-        content_type=kind.content_type,
-        queue=kind.queue,
-        priority=kind.priority,
-        kind=kind.plain,
+        content_type=spec.content_type,
+        queue=spec.queue,
+        priority=spec.priority,
+        spec=spec.plain,
         extras=task.extras,
-        meta=extras.meta or kind.meta,
+        meta=extras.meta or spec.meta,
         traceparent=extras.traceparent,
         submitted_by=extras.submitted_by,
         status=task.status,
@@ -237,5 +237,5 @@ def task_view(state: State, task: Task) -> TaskView:
         waiting_detail=detail,
         exceptions=run.exceptions,
         code_version=run.code_version,
-        schedule=kind.schedule,
+        schedule=spec.schedule,
     )

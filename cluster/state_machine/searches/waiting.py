@@ -7,7 +7,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import PENDING, TaskStatus
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.tasks import Run, SharedKind, Task, key_of
+from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
@@ -32,29 +32,29 @@ def waiting(state: State, task: Task) -> Waiting:
     """
     if task.status is not PENDING:
         return _FOR_NOTHING
-    kind = task.kind
-    if kind.queue_record.is_paused:
-        return Waiting("paused", f"the queue {kind.queue} is paused")
+    spec = task.spec
+    if spec.queue_record.is_paused:
+        return Waiting("paused", f"the queue {spec.queue} is paused")
     groups = [
         group
-        for group in state.groups.by_queue.get((kind.namespace, kind.queue), ())
-        if group.serves(kind.type) and all(tag in group.tags for tag in kind.requires)
+        for group in state.groups.by_queue.get((spec.namespace, spec.queue), ())
+        if group.serves(spec.type) and all(tag in group.tags for tag in spec.requires)
     ]
     if not groups:
-        tags = f" with the tags {', '.join(kind.requires)}" if kind.requires else ""
-        detail = f"no worker{tags} serves the type {kind.type} in the queue {kind.queue}"
+        tags = f" with the tags {', '.join(spec.requires)}" if spec.requires else ""
+        detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)
     return (
         _for_overrun(task)
         or _for_key(task)
-        or _for_limiter(state, kind)
+        or _for_limiter(state, spec)
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
 
 
 def _for_overrun(task: Task) -> Waiting | None:
-    queue, key = task.kind.queue_record, key_of(task)
+    queue, key = task.spec.queue_record, key_of(task)
     if key is not None and key in queue.overrun_keys:
         run = f"a run of task {queue.overrun_keys[key]} has timed out"
         return Waiting("key", f"{run}, and keeps the key {key!r} until its handler has stopped")
@@ -68,7 +68,7 @@ def _for_key(task: Task) -> Waiting | None:
     key = key_of(task)
     if key is None or task.has_key:
         return None
-    owner = task.kind.queue_record.keys[key].owner
+    owner = task.spec.queue_record.keys[key].owner
     assert owner is not None, "a key that a task waits for must have an owner"
     detail = f"task {owner.id}, which is {owner.status}, has the key {key!r}"
     if owner.status is TaskStatus.FAILED:
@@ -76,12 +76,12 @@ def _for_key(task: Task) -> Waiting | None:
     return Waiting("key", detail)
 
 
-def _for_limiter(state: State, kind: SharedKind) -> Waiting | None:
+def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:
     """Return the limit that blocks the task: a named limit, or a limit of its queue or tenant."""
     now_ms = state.flow.now_ms
     closed = [
         (limiter, share)
-        for limiter, share in state.flow.limiters_of(kind)
+        for limiter, share in state.flow.limiters_of(spec)
         if not limiter.admits(share, now_ms)
     ]
     full = [each for each in closed if not each[0].has_room(each[1])]

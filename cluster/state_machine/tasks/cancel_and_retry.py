@@ -100,7 +100,7 @@ def begin_anew(state: State, task: Task) -> None:
     run.worker_id = None
     run.started_at_ms = None
     run.finished_at_ms = None
-    ttl_ms = task.kind.policy.ttl_ms
+    ttl_ms = task.spec.policy.ttl_ms
     if ttl_ms is not None:
         task.expires_at_ms = state.now.wall_ms + ttl_ms
     state.task_opened(task)

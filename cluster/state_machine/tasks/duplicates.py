@@ -17,7 +17,7 @@ from operator import attrgetter
 from typing import Final
 
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, Kind, Unique, UniqueAmong
+from quorate.cluster.state_machine.new_task import Idempotency, TaskSpec, Unique, UniqueAmong
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Remembered, slot_of
@@ -52,33 +52,33 @@ def find_key(
     return found
 
 
-def remember_key(state: State, kind: Kind, task_id: str, idempotency: Idempotency) -> None:
-    """Store the idempotency key of a submission of *kind* whose answer is the task *task_id*."""
+def remember_key(state: State, spec: TaskSpec, task_id: str, idempotency: Idempotency) -> None:
+    """Store the idempotency key of a submission of *spec* whose answer is the task *task_id*."""
     queue = None
     if state.machine_version >= SCOPES_FROM:
-        queue = _queue_of(state, kind.namespace, task_id) or kind.queue
-    slot = slot_of(kind.namespace, idempotency.key)
+        queue = _queue_of(state, spec.namespace, task_id) or spec.queue
+    slot = slot_of(spec.namespace, idempotency.key)
     state.keys.add(Remembered(slot, idempotency.body, task_id, state.now.wall_ms, queue))
 
 
 def _queue_of(state: State, namespace: str, task_id: str) -> str | None:
     task = state.task(namespace, task_id)
-    return None if task is None else task.kind.queue
+    return None if task is None else task.spec.queue
 
 
-def identity_of(state: State, kind: Kind, unique: Unique) -> tuple[UniqueKey, str | None]:
+def identity_of(state: State, spec: TaskSpec, unique: Unique) -> tuple[UniqueKey, str | None]:
     """A value that is the same for the unique tasks of one command that count as equal."""
-    return unique_key(kind, unique), stored_scope(state, kind, unique) if unique.in_queue else None
+    return unique_key(spec, unique), stored_scope(state, spec, unique) if unique.in_queue else None
 
 
-def stored_scope(state: State, kind: Kind, unique: Unique) -> str | None:
+def stored_scope(state: State, spec: TaskSpec, unique: Unique) -> str | None:
     """The scope in the record of a task that is submitted now."""
-    return scope_of(kind, unique) if state.machine_version >= SCOPES_FROM else None
+    return scope_of(spec, unique) if state.machine_version >= SCOPES_FROM else None
 
 
-def find_equal(state: State, kind: Kind, unique: Unique, visible: Patterns) -> str | None:
+def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) -> str | None:
     """The id of the earlier task that a new unique task would duplicate, if there is one."""
-    key, tenant = identity_of(state, kind, unique)
+    key, tenant = identity_of(state, spec, unique)
     since_ms = state.now.wall_ms - unique.period_ms
     if unique.among is UniqueAmong.RECENT:
         recent = [
@@ -95,7 +95,7 @@ def find_equal(state: State, kind: Kind, unique: Unique, visible: Patterns) -> s
         for task in tasks.values()
         if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
         and not (unique.among is UniqueAmong.WAITING and task.status is PROCESSING)
-        and matches(visible, task.kind.queue)
+        and matches(visible, task.spec.queue)
     ]
     return max(equal, key=by_number).id if equal else None
 
@@ -120,7 +120,7 @@ def _counts(
         # The record is kept, because it counts again if the task is retried.
         if _is_cancelled(task):
             return False
-        scope = task.kind.queue if tenant is None else task.kind.tenant or ""
+        scope = task.spec.queue if tenant is None else task.spec.tenant or ""
     if scope is None:
         return True
     return matches(visible, scope) if tenant is None else scope == tenant
@@ -130,10 +130,10 @@ def _is_cancelled(task: Task) -> bool:
     return task.status is TaskStatus.CANCELLED
 
 
-def remember_unique(state: State, kind: Kind, task_id: str, unique: Unique) -> None:
+def remember_unique(state: State, spec: TaskSpec, task_id: str, unique: Unique) -> None:
     """Begin the period of a new task that is unique among recent tasks."""
     now_ms = state.now.wall_ms
-    key, scope = unique_key(kind, unique), stored_scope(state, kind, unique)
+    key, scope = unique_key(spec, unique), stored_scope(state, spec, unique)
     state.unique_tasks.remember(
         RecentSubmission(key, task_id, now_ms, now_ms + unique.period_ms, scope)
     )
@@ -145,7 +145,7 @@ def task_removed(state: State, task: Task, *, is_deleted: bool) -> None:
     if unique is None or state.machine_version < SCOPES_FROM:
         return
     index = state.unique_tasks
-    key, scope = unique_key(task.kind, unique), scope_of(task.kind, unique)
+    key, scope = unique_key(task.spec, unique), scope_of(task.spec, unique)
     for submission in (index.find(key, scope), index.find(key, None)):
         if submission is None or not submission.is_of(task):
             continue

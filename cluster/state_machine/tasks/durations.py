@@ -20,10 +20,10 @@ def add_wait(state: State, task: Task, run: Run) -> None:
     """
     if state.machine_version < COUNTED_FROM:
         return
-    kind = task.kind
-    since_ms = arrival_of(task.sort_key, kind.priority) // ARRIVALS_PER_MS
+    spec = task.spec
+    since_ms = arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS
     if run.leased_at_ms is None or since_ms > run.leased_at_ms:
-        found = kind.durations or _open(task)
+        found = spec.durations or _open(task)
         found.waited.add(max(0, state.now.cluster_ms - since_ms))
 
 
@@ -32,13 +32,13 @@ def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
     if state.machine_version < COUNTED_FROM:
         return
     assert run.leased_at_ms is not None, "an attempt must have a lease start time"
-    found = task.kind.durations or _open(task)
+    found = task.spec.durations or _open(task)
     found.ran.add(state.now.cluster_ms - run.leased_at_ms)
     if has_failed:
         found.failed_ever += 1
 
 
 def _open(task: Task) -> TypeDurations:
-    kind = task.kind
-    kind.durations = found = kind.namespace_record.durations.of(kind.type)
+    spec = task.spec
+    spec.durations = found = spec.namespace_record.durations.of(spec.type)
     return found

@@ -53,25 +53,25 @@ def _namespaces(state: State) -> Iterator[str]:
 
 
 def _memory(state: State) -> Iterator[str]:
-    """The memory and reference counts are correct, and tasks of equal `Kind` share one record."""
+    """The memory and reference counts are correct, and tasks of equal specs share one record."""
     ended = quota.bytes_ended(state)
     if state.bytes_ended != ended:
         yield f"bytes_ended is {state.bytes_ended}, expected {ended}"
-    kinds = Counter(task.kind.plain for task in state.all_tasks())
-    if kinds != {kind: shared.tasks for kind, shared in state.kinds.shared.items()}:
-        yield "the SharedKind records do not match the tasks"
+    specs = Counter(task.spec.plain for task in state.all_tasks())
+    if specs != {spec: shared.tasks for spec, shared in state.specs.shared.items()}:
+        yield "the SharedSpec records do not match the tasks"
     for task in state.all_tasks():
-        kind = task.kind
-        if state.kinds.shared.get(kind.plain) is not kind:
-            yield f"task {task.id} has a copy of its SharedKind instead of the shared record"
-        namespace = state.namespaces[kind.namespace]
-        queue = namespace.queues.by_name[kind.queue]
-        if (kind.namespace_record, kind.queue_record, kind.level) != (
+        spec = task.spec
+        if state.specs.shared.get(spec.plain) is not spec:
+            yield f"task {task.id} has a copy of its SharedSpec instead of the shared record"
+        namespace = state.namespaces[spec.namespace]
+        queue = namespace.queues.by_name[spec.queue]
+        if (spec.namespace_record, spec.queue_record, spec.level) != (
             namespace,
             queue,
-            queue.level(kind.priority),
+            queue.level(spec.priority),
         ):
-            yield f"the SharedKind of task {task.id} refers to the wrong namespace or queue"
+            yield f"the SharedSpec of task {task.id} refers to the wrong namespace or queue"
     stamps = Counter(task.created for task in state.all_tasks())
     for task in state.all_tasks():
         if stamps[task.created] != task.created.tasks:
@@ -95,10 +95,10 @@ def _tasks(state: State) -> Iterator[str]:
             yield f"task {task.id} is {task.status}, but still accepts a lost worker's token"
         if run.late_token not in (None, run.lease_token):
             yield f"task {task.id}: late_token {run.late_token} is not its newest token"
-        if run.attempts > task.kind.policy.max_attempts or run.killed > DELIVERIES_KILLED_MAX:
+        if run.attempts > task.spec.policy.max_attempts or run.killed > DELIVERIES_KILLED_MAX:
             yield (
                 f"task {task.id} has {run.attempts} attempts and {run.killed} lost workers; "
-                f"the limits are {task.kind.policy.max_attempts} and {DELIVERIES_KILLED_MAX}"
+                f"the limits are {task.spec.policy.max_attempts} and {DELIVERIES_KILLED_MAX}"
             )
         if run.attempts > run.deliveries:
             yield f"task {task.id}: {run.attempts} attempts, but {run.deliveries} deliveries"
@@ -131,7 +131,7 @@ def _due(state: State) -> Iterator[str]:
         if timer is not None:
             is_date = task.is_dated and task.status is TaskStatus.SCHEDULED
             (dated if is_date else timers).append(timer)
-        limit_ms = task.kind.policy.timeout_ms
+        limit_ms = task.spec.policy.timeout_ms
         if task.status is TaskStatus.PROCESSING and limit_ms is not None and task.run is not None:
             timeouts.append(due_key((task.run.leased_at_ms or 0) + limit_ms, task.number))
     if sorted(timers) != [task.timer for task in state.timers]:
@@ -164,7 +164,7 @@ def _overruns(state: State) -> Iterator[str]:
     """Queues know their overruns, and each overrun has a worker with a session."""
     overruns = list(state.flow.overruns.by_deadline)
     for queue in (queue for namespace in state.namespaces.values() for queue in namespace.queues):
-        own = [each for each in overruns if each.kind.queue_record is queue]
+        own = [each for each in overruns if each.spec.queue_record is queue]
         locked = {each.key: each.task_id for each in own if each.key is not None}
         retries = {each.task_id: None for each in own if each.holds_retry}
         if (queue.overruns, queue.overrun_keys, queue.overrun_tasks) != (len(own), locked, retries):
@@ -178,7 +178,7 @@ def _dead(name: str, namespace: Namespace) -> Iterator[str]:
     failed = [task for task in namespace.listing if task.status is TaskStatus.FAILED]
     if list(namespace.dead) != sorted(failed, key=by_sort_key):
         yield f"{name}: the dead letters do not match the failed tasks in order"
-    pairs = Counter((task.kind.queue, task.kind.type) for task in failed)
+    pairs = Counter((task.spec.queue, task.spec.type) for task in failed)
     for (queue, type_), number in pairs.items():
         counted = namespace.dead.count(queue=queue, type_=type_)
         if counted != number:
@@ -194,7 +194,7 @@ def _page(page: Page) -> Iterator[str]:
         yield f"page {page.number} of the listing has a task of another page"
     if (
         +Counter(page.statuses) != Counter(task.status for task in page.tasks)
-        or page.queues != Counter(task.kind.queue for task in page.tasks)
-        or page.types != Counter(task.kind.type for task in page.tasks)
+        or page.queues != Counter(task.spec.queue for task in page.tasks)
+        or page.types != Counter(task.spec.type for task in page.tasks)
     ):
         yield f"page {page.number} of the listing has wrong counts"

@@ -45,7 +45,7 @@ _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its c
 
 def grant(state: State, task: Task, worker: Worker) -> None:
     """Lease a pending task to a worker. If the worker has no free slot, this is a prefetch."""
-    if task.kind.has_limiters or task.kind.queue_record.is_shared_fairly:
+    if task.spec.has_limiters or task.spec.queue_record.is_shared_fairly:
         usage.take(state, task)
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
@@ -60,8 +60,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
         state.bytes_used -= sizes.blob_bytes(run.progress)
         run.progress = run.progress_content_type = None
     transitions.move(state, task, PROCESSING)
-    if task.kind.policy.timeout_ms is not None:
-        set_timeout(state, task, task.kind.policy.timeout_ms)
+    if task.spec.policy.timeout_ms is not None:
+        set_timeout(state, task, task.spec.policy.timeout_ms)
     worker.leases[token] = task.id
     if run.is_suspect:
         state.groups.add_suspect(worker, token, run.suspects_max)
@@ -91,12 +91,12 @@ def take_back(state: State, task: Task) -> Worker:
     assert run is not None, "a running task must have a Run record"
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"
-    worker = task.kind.namespace_record.workers[run.worker_id]
+    worker = task.spec.namespace_record.workers[run.worker_id]
     del worker.leases[run.lease_token]
     if state.groups.suspects_of:
         state.groups.remove_suspect(worker, run.lease_token)
-    if task.kind.has_limiters:
-        usage.give(state, task.kind)
+    if task.spec.has_limiters:
+        usage.give(state, task.spec)
     state.bytes_used -= sizes.LEASE_BYTES
     if run.timeout is not None:
         state.timeouts.remove(task)
@@ -196,28 +196,28 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
 
 def lease_of(task: Task, token: int) -> Lease:
     """Everything the worker needs to run *task*."""
-    kind = task.kind
+    spec = task.spec
     extras = task.extras or NO_EXTRAS
     run = task.run
     assert run is not None, "a leased task must have a Run record"
     values = (
         task.id,
         token,
-        kind.type,
-        kind.queue,
+        spec.type,
+        spec.queue,
         payloads.read(task.payload),
-        kind.content_type,
+        spec.content_type,
         run.attempts + 1,
-        kind.policy.timeout_ms,
-        extras.meta or kind.meta,
+        spec.policy.timeout_ms,
+        extras.meta or spec.meta,
         extras.traceparent,
-        kind.priority,
+        spec.priority,
         run.cancel_requested,
         None if run.progress is None else payloads.read(run.progress),
         run.progress_content_type,
-        kind.argument,
+        spec.argument,
         len(run.unstarted_by),
-        None if kind.schedule is None else task.run_at_ms,
+        None if spec.schedule is None else task.run_at_ms,
         None if extras.traceparent is None else _waited_ms(task, run),
     )
     return _new(Lease, values)
@@ -226,7 +226,7 @@ def lease_of(task: Task, token: int) -> Lease:
 def _waited_ms(task: Task, run: Run) -> int:
     """How long a task was pending before its lease."""
     assert run.leased_at_ms is not None, "a leased task must have a lease start time"
-    since_ms = arrival_of(task.sort_key, task.kind.priority) // ARRIVALS_PER_MS
+    since_ms = arrival_of(task.sort_key, task.spec.priority) // ARRIVALS_PER_MS
     return max(0, run.leased_at_ms - since_ms)
 
 

@@ -67,8 +67,8 @@ def fail_attempt(
     run.attempts += 1
     durations.add_run(state, task, run, has_failed=True)
     if worker_id is not None and state.machine_version >= leases.FAILURES_COUNTED_FROM:
-        task.kind.namespace_record.workers[worker_id].attempts_failed += 1
-    if not may_retry or run.attempts >= task.kind.policy.max_attempts:
+        task.spec.namespace_record.workers[worker_id].attempts_failed += 1
+    if not may_retry or run.attempts >= task.spec.policy.max_attempts:
         transitions.finish(
             state,
             task,
@@ -79,7 +79,7 @@ def fail_attempt(
         )
         return
 
-    delay_ms = backoff_ms(task.kind.policy.backoff, task_id=task.id, attempt=run.attempts)
+    delay_ms = backoff_ms(task.spec.policy.backoff, task_id=task.id, attempt=run.attempts)
     _retry_after(state, task, delay_ms, error, worker_id=worker_id, attempt=run.attempts)
 
 
@@ -95,7 +95,7 @@ def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | Non
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
     suspects.forget_losses(run)
-    worker = None if worker_id is None else task.kind.namespace_record.workers[worker_id]
+    worker = None if worker_id is None else task.spec.namespace_record.workers[worker_id]
     run.unstarted_by += (0 if worker is None else worker.number,)
     state.bytes_used += sizes.UNSTARTED_BYTES
     times = len(run.unstarted_by)
@@ -191,7 +191,7 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
-    task.kind.namespace_record.tally.completed_ever += 1
+    task.spec.namespace_record.tally.completed_ever += 1
     transitions.finish(state, task, COMPLETED, worker_id, run.attempts + 1)
 
 
@@ -316,4 +316,4 @@ def _hear_owner(state: State, task: Task, run: Run) -> None:
     """Extend the session of the worker that sent the progress."""
     if state.machine_version >= leases.WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
-        leases.renew(state, task.kind.namespace_record.workers[run.worker_id])
+        leases.renew(state, task.spec.namespace_record.workers[run.worker_id])

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.overrun_records import Overrun
-from quorate.cluster.state_machine.records.tasks import Run, SharedKind, Task, key_of
+from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
@@ -32,14 +32,14 @@ def begin(state: State, task: Task, run: Run) -> None:
     assert run.worker_id is not None, "a running task must have a worker"
     assert run.lease_token is not None, "a running task must have a token"
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
-    kind = task.kind
+    spec = task.spec
     overrun = Overrun(
-        kind=kind,
+        spec=spec,
         token=run.lease_token,
-        worker=kind.namespace_record.workers[run.worker_id].number,
+        worker=spec.namespace_record.workers[run.worker_id].number,
         task_id=task.id,
         key=key_of(task),
-        holds_retry=_forbids_overlap(state, kind),
+        holds_retry=_forbids_overlap(state, spec),
         leased_at_ms=run.leased_at_ms,
         until_ms=state.now.cluster_ms + state.lease_ms,
     )
@@ -49,15 +49,15 @@ def begin(state: State, task: Task, run: Run) -> None:
 
 def enter(state: State, overrun: Overrun) -> None:
     """Add an overrun, and take what it holds."""
-    kind = overrun.kind
+    spec = overrun.spec
     state.flow.overruns.add(overrun)
-    kind.queue_record.overruns += 1
+    spec.queue_record.overruns += 1
     if overrun.key is not None:
-        kind.queue_record.overrun_keys[overrun.key] = overrun.task_id
+        spec.queue_record.overrun_keys[overrun.key] = overrun.task_id
     if overrun.holds_retry:
-        kind.queue_record.overrun_tasks[overrun.task_id] = None
-    _tell_parts(state, kind, 1)
-    usage.count(state, kind)
+        spec.queue_record.overrun_tasks[overrun.task_id] = None
+    _tell_parts(state, spec, 1)
+    usage.count(state, spec)
 
 
 def reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> None:
@@ -77,7 +77,7 @@ def reconcile(state: State, worker: Worker, named: Mapping[int, None]) -> None:
 def reported(state: State, namespace: str, task_id: str, token: int) -> None:
     """End the overrun, if there is one, for which a worker has sent an outcome."""
     overrun = state.flow.overruns.by_token.get(token)
-    if overrun is not None and (overrun.kind.namespace, overrun.task_id) == (namespace, task_id):
+    if overrun is not None and (overrun.spec.namespace, overrun.task_id) == (namespace, task_id):
         _end(state, overrun)
 
 
@@ -103,21 +103,21 @@ def end_due(state: State) -> bool:
 
 
 def _end(state: State, overrun: Overrun) -> None:
-    kind, queue = overrun.kind, overrun.kind.queue_record
+    spec, queue = overrun.spec, overrun.spec.queue_record
     state.bytes_used -= sizes.OVERRUN_BYTES
     state.flow.overruns.remove(overrun)
-    usage.give(state, kind)
-    _tell_parts(state, kind, -1)
+    usage.give(state, spec)
+    _tell_parts(state, spec, -1)
     if overrun.key is not None:
         del queue.overrun_keys[overrun.key]
         line = queue.keys.get(overrun.key)
         _let_start(state, None if line is None else line.owner)
     if overrun.holds_retry:
         del queue.overrun_tasks[overrun.task_id]
-        task = kind.namespace_record.tasks.get(overrun.task_id)
-        _let_start(state, task if task is not None and task.kind.queue_record is queue else None)
+        task = spec.namespace_record.tasks.get(overrun.task_id)
+        _let_start(state, task if task is not None and task.spec.queue_record is queue else None)
     queue.overruns -= 1
-    kind.namespace_record.queues.close_if_idle(queue)
+    spec.namespace_record.queues.close_if_idle(queue)
 
 
 def _let_start(state: State, task: Task | None) -> None:
@@ -126,11 +126,11 @@ def _let_start(state: State, task: Task | None) -> None:
         transitions.show(state, task)
 
 
-def _tell_parts(state: State, kind: SharedKind, change: int) -> None:
+def _tell_parts(state: State, spec: SharedSpec, change: int) -> None:
     for part in state.parts:
         if part.overrun_changed is not None:
-            part.overrun_changed(state, kind, change)
+            part.overrun_changed(state, spec, change)
 
 
-def _forbids_overlap(state: State, kind: SharedKind) -> bool:
-    return any(part.forbids_overlap(state, kind) for part in state.parts if part.forbids_overlap)
+def _forbids_overlap(state: State, spec: SharedSpec) -> bool:
+    return any(part.forbids_overlap(state, spec) for part in state.parts if part.forbids_overlap)

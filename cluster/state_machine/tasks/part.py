@@ -11,7 +11,12 @@ from quorate.cluster.state_machine import event_history, payloads
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Extras, Kind, values_of_extras, values_of_kind
+from quorate.cluster.state_machine.new_task import (
+    Extras,
+    TaskSpec,
+    values_of_extras,
+    values_of_spec,
+)
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -28,9 +33,9 @@ from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.tasks import (
     EntryStamp,
-    Kinds,
     Run,
-    SharedKind,
+    SharedSpec,
+    SharedSpecs,
     Task,
     key_of,
 )
@@ -44,7 +49,7 @@ _TASKS = Layout(
     Task,
     last={2: "expires_at_ms", 3: "has_key"},
     derived=("run", "timer"),  # Runs have their own columns.
-    shared=("kind", "extras", "created", "status"),
+    shared=("spec", "extras", "created", "status"),
 )
 _RUNS = Layout(
     Run,
@@ -59,7 +64,7 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
     """The task columns, the indexes of the tasks that have a run, and the run columns."""
     for tasks in batches(namespace.listing, _task_bytes):
         columns = _TASKS.columns(
-            state, tasks, kind=_values_of_kind, extras=values_of_extras, created=attrgetter("plain")
+            state, tasks, spec=_values_of_spec, extras=values_of_extras, created=attrgetter("plain")
         )
         runs = {at: task.run for at, task in enumerate(tasks) if task.run is not None}
         yield columns, bytes(runs), _RUNS.columns(state, list(runs.values()))
@@ -77,8 +82,8 @@ def _task_bytes(task: Task) -> int:
     return size
 
 
-def _values_of_kind(kind: SharedKind) -> Row:
-    return values_of_kind(kind.plain)
+def _values_of_spec(spec: SharedSpec) -> Row:
+    return values_of_spec(spec.plain)
 
 
 def _load_tasks(
@@ -89,7 +94,7 @@ def _load_tasks(
         loading,
         columns,
         len(columns[0]),  # Ids are unique, so their column is never collapsed into one value.
-        kind=partial(_kind, state),
+        spec=partial(_spec, state),
         extras=_extras,
         created=partial(loading.notes(_Stamps).find, state),
         status=TaskStatus,
@@ -103,9 +108,9 @@ def _load_tasks(
         _put_in(state, loading.namespace_record, task)
 
 
-def _kind(state: State, values: Row) -> SharedKind:
-    plain = Kind.of_plain(values)
-    return state.kinds.find(plain) or state.open_kind(plain)
+def _spec(state: State, values: Row) -> SharedSpec:
+    plain = TaskSpec.of_plain(values)
+    return state.specs.find(plain) or state.open_spec(plain)
 
 
 def _extras(values: tuple[Any, ...] | None) -> Extras | None:
@@ -128,10 +133,10 @@ class _Stamps:
 
 def _put_in(state: State, namespace: Namespace, task: Task) -> None:
     namespace.tasks[task.id] = task
-    task.kind.tasks += 1
+    task.spec.tasks += 1
     task.created.tasks += 1
     namespace.tally.by_status[task.status] += 1
-    queue = task.kind.queue_record
+    queue = task.spec.queue_record
     queue.size += 1
     queue.by_status[task.status] += 1
     transitions.set_timer(state, task)
@@ -139,9 +144,9 @@ def _put_in(state: State, namespace: Namespace, task: Task) -> None:
     if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
         keys.load(queue, task, key)
     transitions.enter(state, task)
-    timeout_ms = task.kind.policy.timeout_ms
+    timeout_ms = task.spec.policy.timeout_ms
     if task.status is TaskStatus.PROCESSING:
-        usage.count(state, task.kind)
+        usage.count(state, task.spec)
         if timeout_ms is not None:
             leases.set_timeout(state, task, timeout_ms)
     if not task.status.is_final:
@@ -157,19 +162,19 @@ def _loaded(loading: Loading) -> None:
 
 def _dump_overruns(state: State, namespace: Namespace) -> Contents:
     own = [
-        each for each in state.flow.overruns.by_deadline if each.kind.namespace_record is namespace
+        each for each in state.flow.overruns.by_deadline if each.spec.namespace_record is namespace
     ]
-    return batches(_OVERRUNS.rows(state, own, kind=_values_of_kind))
+    return batches(_OVERRUNS.rows(state, own, spec=_values_of_spec))
 
 
 def _load_overruns(loading: Loading, *rows: Row) -> None:
     """Load overruns, before the tasks that they hold back."""
     namespace = loading.namespace_record
     for values, *rest in rows:
-        plain = Kind.of_plain(values)
-        # The record is not shared, because no task of this kind need exist any more.
-        kind = SharedKind(plain, namespace, namespace.queues.open(plain.queue))
-        overruns.enter(loading.state, Overrun(kind, *rest))
+        plain = TaskSpec.of_plain(values)
+        # The record is not shared, because no task of this spec need exist any more.
+        spec = SharedSpec(plain, namespace, namespace.queues.open(plain.queue))
+        overruns.enter(loading.state, Overrun(spec, *rest))
 
 
 def _dump_durations(_state: State, namespace: Namespace) -> Contents:
@@ -183,9 +188,9 @@ def _load_durations(loading: Loading, *rows: Row) -> None:
 def _free(state: State) -> Iterator[None]:
     for timers in (state.timeouts, state.timers, state.dated):
         yield from timers.drain()
-    for kind in state.kinds.shared.values():
-        yield from kind.level.drain()
-    state.kinds = Kinds()
+    for spec in state.specs.shared.values():
+        yield from spec.level.drain()
+    state.specs = SharedSpecs()
     for namespace in state.namespaces.values():
         for queue in namespace.queues:
             while queue.keys:
@@ -203,7 +208,7 @@ def _bytes_used(state: State) -> int:
     tasks = list(state.all_tasks())
     return (
         sum(map(sizes.task_bytes, tasks))
-        + sum(map(sizes.kind_bytes, dict.fromkeys(task.kind.plain for task in tasks)))
+        + sum(map(sizes.spec_bytes, dict.fromkeys(task.spec.plain for task in tasks)))
         + sizes.STAMP_BYTES * len(dict.fromkeys(task.created for task in tasks))
         + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
     )

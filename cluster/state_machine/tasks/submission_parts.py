@@ -129,8 +129,8 @@ def _check_unique(state: State) -> Iterator[str]:
         for task in namespace.tasks.values():
             unique = None if task.extras is None else task.extras.unique
             if unique is not None and not task.status.is_final:
-                by_scope = expected[unique_key(task.kind, unique)]
-                by_scope.setdefault(scope_of(task.kind, unique), {})[task.id] = task
+                by_scope = expected[unique_key(task.spec, unique)]
+                by_scope.setdefault(scope_of(task.spec, unique), {})[task.id] = task
     if state.unique_tasks.unfinished != expected:
         yield "the index of unfinished unique tasks does not match the task table"
     recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)

@@ -17,13 +17,13 @@ from quorate.cluster.state_machine.new_task import (
     Idempotency,
     NewTask,
     UniqueAmong,
-    kind_as_submitted,
+    spec_as_submitted,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.tasks import SharedKind, Task, blank_task
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
 from quorate.cluster.state_machine.records.unique_tasks import UniqueKey, unique_key
 from quorate.cluster.state_machine.registry import SUBMISSION, UPKEEP, handles
 from quorate.cluster.state_machine.scheduling import scheduler
@@ -101,12 +101,12 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
         news = state.type_options.apply(news)
     if visible is not None:
         # The tasks of one command must find each other, whatever the patterns say.
-        visible += tuple(dict.fromkeys([new.kind.queue for new in news]))
+        visible += tuple(dict.fromkeys([new.spec.queue for new in news]))
     are_new = _find_new(state, news, visible)
     if isinstance(are_new, Refused):
         return are_new
 
-    if False not in are_new and (len(are_new) == 1 or _are_of_one_kind(news)):
+    if False not in are_new and (len(are_new) == 1 or _have_one_spec(news)):
         tasks = _add(state, news)
         scheduler.match(state)
         replies = [_new(SubmittedTask, (task.id, task.status, False)) for task in tasks]
@@ -136,8 +136,8 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
     namespace = None
     has_settings = False
     for new in tasks:
-        if namespace is None or new.kind.namespace != namespace:
-            namespace = new.kind.namespace
+        if namespace is None or new.spec.namespace != namespace:
+            namespace = new.spec.namespace
             namespace_record = state.namespace(namespace)
             has_settings = has_settings or bool(namespace_record.queues.with_settings)
         if new.idempotency is not None:
@@ -187,8 +187,8 @@ def _has_equal(
     unique = None if new.extras is None else new.extras.unique
     if unique is None:
         return False
-    identity = duplicates.identity_of(state, new.kind, unique)
-    if identity in earlier or duplicates.find_equal(state, new.kind, unique, visible) is not None:
+    identity = duplicates.identity_of(state, new.spec, unique)
+    if identity in earlier or duplicates.find_equal(state, new.spec, unique, visible) is not None:
         return True
     # Record this new task, so that later tasks in the command are compared with it.
     earlier[identity] = None
@@ -201,8 +201,8 @@ def _newly_remembered(state: State, tasks: Iterable[NewTask]) -> int:
     for new in tasks:
         unique = None if new.extras is None else new.extras.unique
         if unique is not None and unique.among is UniqueAmong.RECENT:
-            scope = duplicates.stored_scope(state, new.kind, unique)
-            count += state.unique_tasks.find(unique_key(new.kind, unique), scope) is None
+            scope = duplicates.stored_scope(state, new.spec, unique)
+            count += state.unique_tasks.find(unique_key(new.spec, unique), scope) is None
     return count
 
 
@@ -210,7 +210,7 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
     """Return a refusal if *tasks* would make a queue exceed its `max_length`."""
     added: dict[Queue, int] = {}  # How many tasks each queue would get.
     for new in tasks:
-        queue = state.namespace(new.kind.namespace).queues.by_name.get(new.kind.queue)
+        queue = state.namespace(new.spec.namespace).queues.by_name.get(new.spec.queue)
         if queue is not None:
             added[queue] = added.get(queue, 0) + 1
     for queue, count in added.items():
@@ -228,25 +228,25 @@ def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:
 def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | None, bool]:
     """Return `(id, task, True)` for a duplicate submission. The task is None if it was removed."""
     task_id = new.id
-    namespace = new.kind.namespace
+    namespace = new.spec.namespace
     unique = None if new.extras is None else new.extras.unique
     if unique is not None and state.task(namespace, task_id) is None:
-        task_id = duplicates.find_equal(state, new.kind, unique, visible) or task_id
+        task_id = duplicates.find_equal(state, new.spec, unique, visible) or task_id
     if new.idempotency is not None:
         remembered = duplicates.find_key(state, namespace, new.idempotency, visible)
         if remembered is None:
-            duplicates.remember_key(state, new.kind, task_id, new.idempotency)
+            duplicates.remember_key(state, new.spec, task_id, new.idempotency)
         else:
             task_id = remembered.task_id
     task = state.task(namespace, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
-    is_shown = task is not None and matches(visible, task.kind.queue)
+    is_shown = task is not None and matches(visible, task.spec.queue)
     return task_id, task if is_shown else None, True
 
 
 def _id_conflict(new: NewTask, known: Task | NewTask, visible: Patterns) -> Refused | None:
     """Return a refusal unless *new* repeats *known*, an earlier task with the same id."""
-    if not matches(visible, known.kind.queue):
+    if not matches(visible, known.spec.queue):
         return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
     if _is_same(new, known):
         return None
@@ -287,13 +287,13 @@ def _is_same(new: NewTask, known: Task | NewTask) -> bool:
 
 def _body(new: NewTask, *, created_at_ms: int = 0) -> tuple[object, ...]:
     """What must be equal in a repeated submission, besides the payload. All else may differ."""
-    kind = kind_as_submitted(new.kind)
-    return kind, _run_at_ms(new, created_at_ms), _compared(new.extras or NO_EXTRAS)
+    spec = spec_as_submitted(new.spec)
+    return spec, _run_at_ms(new, created_at_ms), _compared(new.extras or NO_EXTRAS)
 
 
 def _body_of(task: Task) -> tuple[object, ...]:
-    kind = kind_as_submitted(task.kind.plain)
-    return kind, task.run_at_ms, _compared(task.extras or NO_EXTRAS)
+    spec = spec_as_submitted(task.spec.plain)
+    return spec, task.run_at_ms, _compared(task.extras or NO_EXTRAS)
 
 
 def _compared(extras: Extras) -> tuple[object, ...]:
@@ -306,48 +306,48 @@ def _run_at_ms(new: NewTask, now_ms: int) -> int | None:
     return now_ms + new.delay_ms if new.delay_ms > 0 else None
 
 
-def _are_of_one_kind(tasks: tuple[NewTask, ...]) -> bool:
-    return all(new.kind is tasks[0].kind for new in tasks)
+def _have_one_spec(tasks: tuple[NewTask, ...]) -> bool:
+    return all(new.spec is tasks[0].spec for new in tasks)
 
 
 def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
-    """Add new tasks that have the same `Kind`. Their shared records are updated only once."""
-    kind = quota.share(state, news[0].kind, len(news))
+    """Add new tasks that have the same `TaskSpec`. Their shared records are updated only once."""
+    spec = quota.share(state, news[0].spec, len(news))
     tasks = []
     waiting = []
     for new in news:
-        task = _new_task(state, new, kind)
+        task = _new_task(state, new, spec)
         tasks.append(task)
         if task.status is PENDING:
             waiting.append(task)
-    kind.namespace_record.listing.extend(tasks)
-    kind.submitted(len(waiting), len(tasks) - len(waiting))
+    spec.namespace_record.listing.extend(tasks)
+    spec.submitted(len(waiting), len(tasks) - len(waiting))
     if waiting:
-        kind.level.extend(waiting)
-        _wait(state, kind, waiting)
-    state.submitted(kind, tasks)
+        spec.level.extend(waiting)
+        _wait(state, spec, waiting)
+    state.submitted(spec, tasks)
     return tasks
 
 
-def _wait(state: State, kind: SharedKind, tasks: list[Task]) -> None:
+def _wait(state: State, spec: SharedSpec, tasks: list[Task]) -> None:
     """Pass new tasks to the scheduler, except those whose ordering key another task has locked."""
     ready = []
     for task in tasks:
         key = None if task.extras is None else task.extras.key
-        if key is None or keys.claim(kind.queue_record, task, key):
+        if key is None or keys.claim(spec.queue_record, task, key):
             ready.append(task)
-    if kind.queue_record.overruns:
+    if spec.queue_record.overruns:
         ready = [task for task in ready if not keys.is_held_back(task)]
     if ready:
-        state.groups.wait(kind, ready, state.ready)
+        state.groups.wait(spec, ready, state.ready)
 
 
-def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
+def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
     """Create a task, with its number, sort key and timer, and add it to the table of tasks."""
     now = state.now
     task_id, payload, _, delay_ms, run_at_ms, extras, idempotency = new
     if idempotency is not None:
-        duplicates.remember_key(state, new.kind, task_id, idempotency)
+        duplicates.remember_key(state, new.spec, task_id, idempotency)
     is_dated = is_past_date = False
     if delay_ms > 0 and run_at_ms is None:
         run_at_ms = now.wall_ms + delay_ms
@@ -359,14 +359,14 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
         is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
-    task = blank_task(task_id, payload, kind, now, number)
+    task = blank_task(task_id, payload, spec, now, number)
     task.extras = extras
     task.run_at_ms = run_at_ms
     if is_early:
         task.status = SCHEDULED
     else:
-        task.sort_key = transitions.next_sort_key(state, kind.priority)
-    ttl_ms = kind.policy.ttl_ms
+        task.sort_key = transitions.next_sort_key(state, spec.priority)
+    ttl_ms = spec.policy.ttl_ms
     if is_dated:
         task.is_dated = True
     elif is_past_date:
@@ -376,9 +376,9 @@ def _new_task(state: State, new: NewTask, kind: SharedKind) -> Task:
         task.expires_at_ms = max(now.wall_ms, begins_ms) + ttl_ms
     if is_early or ttl_ms is not None:
         transitions.set_timer(state, task)
-    kind.namespace_record.tasks[task_id] = task
+    spec.namespace_record.tasks[task_id] = task
     state.task_opened(task)
     unique = None if extras is None else extras.unique
     if unique is not None and unique.among is UniqueAmong.RECENT:
-        duplicates.remember_unique(state, new.kind, task_id, unique)
+        duplicates.remember_unique(state, new.spec, task_id, unique)
     return task

@@ -79,7 +79,7 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
         run.suspects_max = 0
         return
     # A task on trial is queued behind the other trials, so that they take turns.
-    sort_key = transitions.next_sort_key(state, task.kind.priority) if is_on_trial(run) else None
+    sort_key = transitions.next_sort_key(state, task.spec.priority) if is_on_trial(run) else None
     token = run.lease_token
     leases.give_back(state, task, why="worker lost", sort_key=sort_key)
     if task.status is PENDING:
@@ -101,7 +101,7 @@ def acquit(state: State, task: Task, run: Run) -> None:
     if run.is_suspect:
         run.is_suspect = False
         assert run.worker_id is not None, "a running task must have a worker"
-        state.groups.release(task.kind.namespace_record.workers[run.worker_id])
+        state.groups.release(task.spec.namespace_record.workers[run.worker_id])
 
 
 def adopt(state: State) -> None:
@@ -120,7 +120,7 @@ def adopt(state: State) -> None:
         if run.losses < LOSSES_SUSPECTED:
             state.ready.remove(task)
             run.is_suspect = False
-            state.groups.wait(task.kind, [task], state.ready)
+            state.groups.wait(task.spec, [task], state.ready)
             transitions.set_error(state, run, _why_it_runs_again(run))
 
 

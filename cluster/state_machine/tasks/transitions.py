@@ -46,15 +46,15 @@ def move(state: State, task: Task, status: TaskStatus, sort_key: int | None = No
     run = task.run
     assert run is not None, "a task that changes its status must have a Run record"
     before = task.status
-    kind = task.kind
+    spec = task.spec
     if before is not PROCESSING:
         _leave(state, task)
     if sort_key is not None:
         task.sort_key = sort_key
     task.status = status
     run.late_token = None
-    kind.moved(before, status)
-    kind.namespace_record.listing.moved(task, before)
+    spec.moved(before, status)
+    spec.namespace_record.listing.moved(task, before)
     set_timer(state, task)
     if status is not PROCESSING:
         enter(state, task)
@@ -64,15 +64,15 @@ def enter(state: State, task: Task) -> None:
     """Add *task* to the collection for its status, if there is one. Running tasks have none."""
     status = task.status
     if status is PENDING:
-        kind = task.kind
-        kind.level.add(task)
+        spec = task.spec
+        spec.level.add(task)
         key = key_of(task)
-        if key is None or keys.claim(kind.queue_record, task, key):
+        if key is None or keys.claim(spec.queue_record, task, key):
             show(state, task)
     elif status is FAILED:
-        task.kind.namespace_record.dead.add(task)
+        task.spec.namespace_record.dead.add(task)
     elif status in FINAL:
-        task.kind.namespace_record.ended.add(task)
+        task.spec.namespace_record.ended.add(task)
 
 
 def show(state: State, task: Task) -> None:
@@ -83,14 +83,14 @@ def show(state: State, task: Task) -> None:
     if run is not None and run.is_suspect:
         state.groups.wait_apart(task, state.ready)
     else:
-        state.groups.wait(task.kind, [task], state.ready)
+        state.groups.wait(task.spec, [task], state.ready)
 
 
 def release_key(state: State, task: Task) -> None:
     """Unlock the ordering key of an ended task, and pass the lock to the next waiting task."""
     key = key_of(task)
     assert key is not None, "only a task with a key can release one"
-    following = keys.release(task.kind.queue_record, task, key)
+    following = keys.release(task.spec.queue_record, task, key)
     if following is not None:
         show(state, following)
 
@@ -102,17 +102,17 @@ def _leave(state: State, task: Task) -> None:
         state.dated.remove(task)
         task.timer = None
     if status is PENDING:
-        kind = task.kind
-        kind.level.remove(task)
+        spec = task.spec
+        spec.level.remove(task)
         key = key_of(task)
         if key is not None and not task.has_key:
-            keys.withdraw(kind.queue_record, task, key)
+            keys.withdraw(spec.queue_record, task, key)
         elif not keys.is_held_back(task):
             state.ready.remove(task)
     elif status is FAILED:
-        task.kind.namespace_record.dead.remove(task)
+        task.spec.namespace_record.dead.remove(task)
     elif status in FINAL:
-        task.kind.namespace_record.ended.remove(task)
+        task.spec.namespace_record.ended.remove(task)
 
 
 def set_timer(state: State, task: Task) -> None:
@@ -154,7 +154,7 @@ def timer_of(task: Task) -> int | None:
         run = task.run
         assert run is not None, "an ended task must have a Run record"
         assert run.finished_at_ms is not None, "an ended task must have an end time"
-        due_ms = run.finished_at_ms + task.kind.policy.retention_ms
+        due_ms = run.finished_at_ms + task.spec.policy.retention_ms
     return None if due_ms is None else due_key(due_ms, task.number)
 
 
@@ -188,7 +188,7 @@ def make_ready(state: State, task: Task) -> None:
     """Make *task* pending, behind all tasks of its priority that are pending already."""
     # `move` needs a `Run` record, and `run_of` creates one if the task has none.
     run_of(state, task).retry_at_ms = None
-    move(state, task, PENDING, sort_key=next_sort_key(state, task.kind.priority))
+    move(state, task, PENDING, sort_key=next_sort_key(state, task.spec.priority))
     state.happened("ready", task)
 
 
@@ -215,7 +215,7 @@ def finish(
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
     state.task_ended(task)
-    if task.has_key and not (status is FAILED and task.kind.holds_key):
+    if task.has_key and not (status is FAILED and task.spec.holds_key):
         release_key(state, task)
 
 
@@ -245,8 +245,8 @@ def remove(state: State, task: Task, *, why: str | None = None) -> None:
 
 
 def _remove(state: State, task: Task, why: str | None) -> None:
-    namespace = task.kind.namespace_record
-    queue = task.kind.queue_record
+    namespace = task.spec.namespace_record
+    queue = task.spec.queue_record
     _leave(state, task)
     drop_timer(state, task)
     namespace.listing.remove(task)

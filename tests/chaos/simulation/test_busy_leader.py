@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.cluster.replication.maintenance import SILENCE_SECONDS
-from quorate.cluster.state_machine.new_task import Kind, NewTask
+from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
 from quorate.cluster.state_machine.scheduling.commands import Register
@@ -52,7 +52,9 @@ def test_a_new_schedule_is_planned_in_time(stage: Stage) -> None:
     machine = leader.replica.machine
     stage.wait(lambda: machine.version >= 3, within=2.0)
     _keep_timers_busy(stage, leader)
-    definition = Definition(Timing(every_ms=1_000), b"", Kind("echo", "text/plain", schedule="s"))
+    definition = Definition(
+        Timing(every_ms=1_000), b"", TaskSpec("echo", "text/plain", schedule="s")
+    )
 
     put = stage.call(leader, lambda replica: replica.propose(PutSchedule("s", definition)))
     stage.wait(lambda: put.is_acknowledged, within=1.0)

@@ -76,27 +76,27 @@ class Reference(Rules):
             if key is not None and (used := self.uses_of(key, visible)):
                 task_id = [each.task_id for each in used if each.body == key.body][-1]
                 task = self.tasks.get(task_id)
-                is_hidden = task and visible and task.kind.queue not in visible
+                is_hidden = task and visible and task.spec.queue not in visible
                 taken.append((task_id, None if is_hidden else task, True))
                 continue
             is_known = new.id in self.tasks
             task = self.tasks.get(new.id) or self.take_in(new)
             if key is not None:
-                queue = task.kind.queue if self.version >= 4 else None
+                queue = task.spec.queue if self.version >= 4 else None
                 self.keys.append(KnownKey(*key, new.id, self.wall_ms, queue))
             taken.append((new.id, task, is_known))
         self.match()
         return Submitted(tuple(SubmittedTask(i, t and t.status, known) for i, t, known in taken))
 
     def queue_of(self, new):
-        return kind_of(new, self.options.get(new.kind.type)).queue
+        return kind_of(new, self.options.get(new.spec.type)).queue
 
     def uses_of(self, key, visible):
         """The earlier uses of an idempotency key that a submitter may see."""
 
         def is_seen(use):
             task = self.tasks.get(use.task_id)
-            queue = use.queue or (task and task.kind.queue)
+            queue = use.queue or (task and task.spec.queue)
             return not visible or (queue in visible if queue else use.body == key.body)
 
         return [use for use in self.keys if use.key == key.key and is_seen(use)]
@@ -115,7 +115,7 @@ class Reference(Rules):
                 keys[key] = [digest]
             known = self.tasks.get(new.id)
             body = body_of(new, known.created_ms if known else self.wall_ms)
-            is_hidden = known and visible and known.kind.queue not in visible
+            is_hidden = known and visible and known.spec.queue not in visible
             if bodies.setdefault(new.id, body) != body or is_hidden:
                 return Refusal.ID_CONFLICT
         is_more = keys or len(bodies) > len(self.tasks)
@@ -134,11 +134,11 @@ class Reference(Rules):
         is_early = run_at_ms is not None and run_at_ms - offset_ms > self.wall_ms
         is_dated = is_early and is_date and self.version >= 3
         begins_ms = (run_at_ms or 0) - (offset_ms if is_dated or self.version >= 4 else 0)
-        kind = kind_of(new, self.options.get(new.kind.type))
-        ttl_ms = kind.policy.ttl_ms
+        spec = kind_of(new, self.options.get(new.spec.type))
+        ttl_ms = spec.policy.ttl_ms
         task = KnownTask(
             new=new,
-            kind=kind,
+            spec=spec,
             status="scheduled" if is_early else "pending",
             number=self.next(),
             created_ms=self.wall_ms,
@@ -343,7 +343,7 @@ class Reference(Rules):
         return PauseChanged(command.queue, is_paused=False, is_duplicate=is_duplicate)
 
     def purge_queue(self, command):
-        there = [task for task in self.newest_first() if task.kind.queue == command.queue]
+        there = [task for task in self.newest_first() if task.spec.queue == command.queue]
         waiting = sum(task.status in WAITING for task in there)
         return self.begin(command.operation_id, ("purge", command.queue, None), there, waiting)
 

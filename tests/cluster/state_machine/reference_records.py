@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.new_task import Extras, Kind, NewTask, Policy, TypeOptions
+from quorate.cluster.state_machine.new_task import Extras, NewTask, Policy, TaskSpec, TypeOptions
 
 WAITING = ("scheduled", "pending", "retrying")
 ENDED = ("completed", "failed", "cancelled", "expired")
@@ -21,7 +21,7 @@ MOMENTS = 1_000_000
 @dataclass(eq=False)
 class KnownTask:
     new: NewTask  # As submitted.
-    kind: Kind  # The task's settings, with the defaults of its task type applied.
+    spec: TaskSpec  # The task's settings, with the defaults of its task type applied.
     status: str
     number: int
     created_ms: int
@@ -64,7 +64,7 @@ class KnownTask:
     @property
     def sort_key(self) -> tuple[int, int]:
         """One priority level is worth five minutes of waiting."""
-        priority = self.kind.priority
+        priority = self.spec.priority
         return self.came - priority * AGEING_MS * MOMENTS, -priority
 
 
@@ -104,11 +104,11 @@ class KnownWorker:
         return min(self.slots - self.blocked - len(self.held), self.wanted)
 
     def serves(self, task: KnownTask) -> bool:
-        kind = task.kind
+        spec = task.spec
         return (
-            kind.queue in self.queues
-            and (not self.types or kind.type in self.types)
-            and all(tag in self.tags for tag in kind.requires)
+            spec.queue in self.queues
+            and (not self.types or spec.type in self.types)
+            and all(tag in self.tags for tag in spec.requires)
         )
 
 
@@ -175,29 +175,29 @@ class Known:
         return [
             task
             for task in sorted(found, key=lambda task: task.came)
-            if queue in (None, task.kind.queue) and type_ in (None, task.kind.type)
+            if queue in (None, task.spec.queue) and type_ in (None, task.spec.type)
         ]
 
     def leases_of(self, worker, *, above=0):
         for token, task in worker.held.items():
             if token > above:
-                kind, extras = task.kind, task.new.extras or Extras()
+                spec, extras = task.spec, task.new.extras or Extras()
                 yield Lease(
                     task_id=task.new.id,
                     token=token,
-                    type=kind.type,
-                    queue=kind.queue,
+                    type=spec.type,
+                    queue=spec.queue,
                     payload=task.new.payload,
-                    content_type=kind.content_type,
+                    content_type=spec.content_type,
                     attempt=task.attempts + 1,
-                    timeout_ms=kind.policy.timeout_ms,
-                    meta=extras.meta or kind.meta,
+                    timeout_ms=spec.policy.timeout_ms,
+                    meta=extras.meta or spec.meta,
                     traceparent=extras.traceparent,
-                    priority=kind.priority,
+                    priority=spec.priority,
                     cancel_requested=task.is_to_cancel,
                     progress=task.progress[0],
                     progress_content_type=task.progress[1],
-                    argument=kind.argument,
+                    argument=spec.argument,
                     failed_starts=len(task.unstarted_by),
                 )
 
@@ -250,15 +250,15 @@ class Known:
 
 
 def kind_of(new, options):
-    """The submitted task's `Kind`, with unset options filled in from its task type's defaults."""
+    """The submitted task's spec, with unset options filled in from its task type's defaults."""
     if options is None:
-        return new.kind
+        return new.spec
     taken = {}
     for place, (name, value) in enumerate(list(options._asdict().items())[1:]):
-        if value is not None and new.kind.left_out & 1 << place:
+        if value is not None and new.spec.left_out & 1 << place:
             taken[name] = value
     limits = {name: taken.pop(name) for name in Policy._fields if name in taken}
-    return new.kind._replace(policy=new.kind.policy._replace(**limits), **taken)
+    return new.spec._replace(policy=new.spec.policy._replace(**limits), **taken)
 
 
 def load_of(worker):
@@ -277,5 +277,5 @@ def run_at_of(new, now_ms):
 
 def body_of(new, created_ms):
     """The part that decides whether two submissions are equal."""
-    kind = new.kind._replace(left_out=0, argument=None)
-    return new.payload, kind, run_at_of(new, created_ms), (new.extras or Extras()).meta
+    spec = new.spec._replace(left_out=0, argument=None)
+    return new.payload, spec, run_at_of(new, created_ms), (new.extras or Extras()).meta

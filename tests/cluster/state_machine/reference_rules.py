@@ -35,9 +35,9 @@ class Rules(Suspects):
 
     def end_what_runs_too_long(self):
         running = [task for task in self.tasks.values() if task.status == "processing"]
-        limited = [task for task in running if task.kind.policy.timeout_ms is not None]
+        limited = [task for task in running if task.spec.policy.timeout_ms is not None]
         due = [
-            (task.leased_ms + task.kind.policy.timeout_ms, task.number, task) for task in limited
+            (task.leased_ms + task.spec.policy.timeout_ms, task.number, task) for task in limited
         ]
         for due_ms, _, task in sorted(due):
             if due_ms <= self.cluster_ms:
@@ -148,7 +148,7 @@ class Rules(Suspects):
     def suspects(self):
         """The pending, unpaused tasks that may have crashed a worker, in scheduling order."""
         waiting = [task for task in self.tasks.values() if task.status == "pending"]
-        waiting = [task for task in waiting if task.kind.queue not in self.paused]
+        waiting = [task for task in waiting if task.spec.queue not in self.paused]
         return sorted((task for task in waiting if task.is_suspect), key=lambda task: task.sort_key)
 
     def serving(self, task):
@@ -216,7 +216,7 @@ class Rules(Suspects):
             return False
         task = min(due)[2]
         if task.is_dated and task.status == "scheduled" and task.expires_ms is not None:
-            task.expires_ms = self.due_ms(task) + task.kind.policy.ttl_ms
+            task.expires_ms = self.due_ms(task) + task.spec.policy.ttl_ms
         if task.status in ENDED:
             self.remove(task)
         elif self.is_expired(task):
@@ -233,7 +233,7 @@ class Rules(Suspects):
             "retrying": lambda: min([task.retry_ms, *expires]),
             "processing": lambda: None,
             "failed": lambda: None,
-        }.get(task.status, lambda: task.finished_ms + task.kind.policy.retention_ms)()
+        }.get(task.status, lambda: task.finished_ms + task.spec.policy.retention_ms)()
 
     def match(self):
         """Lease tasks in order, each to the least loaded worker that serves it."""
@@ -248,7 +248,7 @@ class Rules(Suspects):
     def next_pair(self):
         pending = [task for task in self.tasks.values() if task.status == "pending"]
         for task in sorted(pending, key=lambda task: task.sort_key):
-            if task.kind.queue in self.paused or task.is_suspect:
+            if task.spec.queue in self.paused or task.is_suspect:
                 continue
             free = [worker for worker in self.workers.values() if self.may_take(worker, task)]
             if free:
@@ -262,18 +262,18 @@ class Rules(Suspects):
 
     def serve_ahead(self, worker):
         pending = [task for task in self.tasks.values() if task.status == "pending"]
-        pending = [task for task in pending if task.kind.queue not in self.paused]
+        pending = [task for task in pending if task.spec.queue not in self.paused]
         pending = [task for task in pending if worker in self.serving(task) and not task.is_suspect]
         slots = min(worker.slots - worker.blocked, worker.asked)
         if not pending or not slots or worker.is_reserved or worker.is_silent:
             return False
         task = min(pending, key=lambda task: task.sort_key)
         expires = task.expires_ms is not None and task.expires_ms <= self.wall_ms + 1_000
-        if expires or task.late or task.unstarted_by or task.kind.policy.timeout_ms is not None:
+        if expires or task.late or task.unstarted_by or task.spec.policy.timeout_ms is not None:
             return False
         if self.suspect_before(task, worker):
             return False
-        if len(worker.held) >= slots + worker.ahead.get(task.kind.type, 0):
+        if len(worker.held) >= slots + worker.ahead.get(task.spec.type, 0):
             return False
         self.lease(task, worker)
         return True
@@ -314,8 +314,8 @@ class Rules(Suspects):
         task.is_to_cancel = False
         task.progress = (None, None)
         task.worker_id = task.error = task.started_ms = task.finished_ms = None
-        if task.kind.policy.ttl_ms is not None:
-            task.expires_ms = self.wall_ms + task.kind.policy.ttl_ms
+        if task.spec.policy.ttl_ms is not None:
+            task.expires_ms = self.wall_ms + task.spec.policy.ttl_ms
         self.make_ready(task)
 
     def take_back(self, task):
@@ -354,10 +354,10 @@ class Rules(Suspects):
         if worker is not None and self.version >= 3:
             worker.failed += 1
         task.unstarted_by = []
-        if not may_retry or task.attempts >= task.kind.policy.max_attempts:
+        if not may_retry or task.attempts >= task.spec.policy.max_attempts:
             self.finish(task, "failed")
             return
-        backoff = task.kind.policy.backoff  # The delay doubles and has no jitter.
+        backoff = task.spec.policy.backoff  # The delay doubles and has no jitter.
         self.retry_after(task, backoff.initial_ms * 2 ** (task.attempts - 1))
 
     def fail_unstarted(self, task, error, worker):
@@ -408,11 +408,11 @@ def is_getting_free(worker):
 def matches(task, wanted, offset_ms):
     """Whether the task matches a filter. The times of the filter are calendar times."""
     texts = [task.new.payload.decode(), (task.result[0] or b"").decode(), task.error or ""]
-    meta = (task.new.extras or NO_EXTRAS).meta or task.kind.meta
+    meta = (task.new.extras or NO_EXTRAS).meta or task.spec.meta
     return (
         wanted.status in (None, task.status)
-        and wanted.queue in (None, task.kind.queue)
-        and wanted.type in (None, task.kind.type)
+        and wanted.queue in (None, task.spec.queue)
+        and wanted.type in (None, task.spec.type)
         and wanted.worker_id in (None, task.worker_id)
         # The model has no schedules, and its workers state no version of their code.
         and (wanted.code_version, wanted.schedule) == (None, None)

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.hashing import hashed_values
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, Kind
+from quorate.cluster.state_machine.new_task import Idempotency, TaskSpec
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
@@ -96,7 +96,9 @@ def test_a_refusal_that_no_old_release_gives_is_hashed_by_its_code():
         (
             schedule_changes,
             "SCHEDULES_MAX",
-            PutSchedule("s", Definition(Timing(every_ms=1), b"", Kind("t", "json", schedule="s"))),
+            PutSchedule(
+                "s", Definition(Timing(every_ms=1), b"", TaskSpec("t", "json", schedule="s"))
+            ),
             "a cluster can have at most 0 schedules: delete one first",
         ),
     ],

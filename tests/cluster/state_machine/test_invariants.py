@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.event_history import START
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_sort_key, sort_key_of
 from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue
-from quorate.cluster.state_machine.records.tasks import Run, SharedKind
+from quorate.cluster.state_machine.records.tasks import Run, SharedSpec
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, WorkerNode
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
@@ -55,15 +55,15 @@ def available(number):
     return Worker(*words, 0, 0, 0, {}, number=number, load_key=(0, 0, number))
 
 
-def copied(kind):
-    other = SharedKind(kind.plain, kind.namespace_record, kind.queue_record)
-    other.tasks = kind.tasks
+def copied(spec):
+    other = SharedSpec(spec.plain, spec.namespace_record, spec.queue_record)
+    other.tasks = spec.tasks
     return other
 
 
 def sub_queue(state):
     waiting = task(state, "waits")
-    return state.ready.partition_of(waiting).sub_queues[waiting.kind.type]
+    return state.ready.partition_of(waiting).sub_queues[waiting.spec.type]
 
 
 def group(state):
@@ -96,12 +96,12 @@ def keep_a_suspect_waiting(state):
 
 FAULTS = {
     "bytes_used is 7": lambda s: setattr(s, "bytes_used", 7),
-    "the SharedKind records do not match": lambda s: setattr(task(s, "waits").kind, "tasks", 9),
-    "waits has a copy of its SharedKind": lambda s: setattr(
-        task(s, "waits"), "kind", copied(task(s, "waits").kind)
+    "the SharedSpec records do not match": lambda s: setattr(task(s, "waits").spec, "tasks", 9),
+    "waits has a copy of its SharedSpec": lambda s: setattr(
+        task(s, "waits"), "spec", copied(task(s, "waits").spec)
     ),
-    "the SharedKind of task waits refers to the wrong namespace": lambda s: setattr(
-        task(s, "waits").kind, "level", Ordered(by_sort_key)
+    "the SharedSpec of task waits refers to the wrong namespace": lambda s: setattr(
+        task(s, "waits").spec, "level", Ordered(by_sort_key)
     ),
     "its log entry counts 9 tasks": lambda s: setattr(task(s, "waits").created, "tasks", 9),
     "the timeline of task runs has 64 entries": lambda s: setattr(
@@ -182,10 +182,10 @@ FAULTS = {
     "is not sorted by sort key": lambda s: setattr(task(s, "waits"), "sort_key", 0),
     "its sort key differs from its first task's": lambda s: setattr(sub_queue(s), "sort_key", 5),
     "waits is in the sub-queue of another type": lambda s: setattr(
-        task(s, "waits"), "kind", task(s, "unserved").kind
+        task(s, "waits"), "spec", task(s, "unserved").spec
     ),
-    "sub-queue or lane that kind.head points to": lambda s: setattr(
-        sub_queue(s).tasks.first.kind, "head", None
+    "sub-queue or lane that spec.head points to": lambda s: setattr(
+        sub_queue(s).tasks.first.spec, "head", None
     ),
     "is failed, but in a sub-queue": lambda s: setattr(
         task(s, "waits"), "status", TaskStatus.FAILED

@@ -4,10 +4,10 @@ import pytest
 
 from quorate.cluster.state_machine.new_task import (
     Extras,
-    Kind,
+    TaskSpec,
     TypeOptions,
     values_of_extras,
-    values_of_kind,
+    values_of_spec,
     without_defaults,
 )
 from quorate.cluster.state_machine.records.sizes import text_bytes, values_bytes
@@ -22,8 +22,8 @@ def test_only_trailing_defaults_of_newer_fields_are_omitted(values, expected):
 
 
 def test_records_have_the_lengths_that_releases_read():
-    assert len(values_of_kind(Kind("t", "json"))) == 7
-    assert len(values_of_kind(Kind("t", "json", left_out=1))) == 15
+    assert len(values_of_spec(TaskSpec("t", "json"))) == 7
+    assert len(values_of_spec(TaskSpec("t", "json", left_out=1))) == 15
     assert len(values_of_extras(Extras(traceparent="a"))) == 3
     assert len(values_of_extras(Extras(key="a"))) == 5
     assert len(TypeOptions("t").plain) == 11

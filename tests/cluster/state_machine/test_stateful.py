@@ -138,7 +138,7 @@ class Clients(RuleBasedStateMachine):
     @rule(command=SUBMISSIONS)
     def submit_with_a_limited_token(self, command):
         new = command.tasks[0]
-        self.do(Submit((new,), visible=(new.kind.queue,)))
+        self.do(Submit((new,), visible=(new.spec.queue,)))
 
     @rule(retention_ms=st.sampled_from((300, 10_000, 48 * 3_600_000)))
     def set_key_retention(self, retention_ms):
@@ -384,7 +384,7 @@ class Clients(RuleBasedStateMachine):
     def queues_are_what_they_should_be(self):
         queues = {}
         for task in self.reference.tasks.values():
-            queues.setdefault(task.kind.queue, []).append(task)
+            queues.setdefault(task.spec.queue, []).append(task)
         for name in self.reference.paused:
             queues.setdefault(name, [])
         assert [
@@ -450,7 +450,7 @@ def task_of(view):
         "result": (view.result, view.result_content_type),
         "error": view.error,
         "cancel_requested": view.cancel_requested,
-        "body": (view.payload, view.priority, view.kind.policy, view.kind.requires, view.meta),
+        "body": (view.payload, view.priority, view.spec.policy, view.spec.requires, view.meta),
     }
 
 
@@ -460,7 +460,7 @@ def date_of(wall_ms, offset_ms):
 
 
 def expected_task(task, offset_ms):
-    kind = task.kind
+    spec = task.spec
     is_delayed = task.run_at_ms is not None and task.new.run_at_ms is None
     return {
         "id": task.new.id,
@@ -479,10 +479,10 @@ def expected_task(task, offset_ms):
         "cancel_requested": task.is_to_cancel,
         "body": (
             task.new.payload,
-            kind.priority,
-            kind.policy,
-            kind.requires,
-            (task.new.extras or NO_EXTRAS).meta or kind.meta,
+            spec.priority,
+            spec.policy,
+            spec.requires,
+            (task.new.extras or NO_EXTRAS).meta or spec.meta,
         ),
     }
 

@@ -22,9 +22,9 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
     Backoff,
     Idempotency,
-    Kind,
     NewTask,
     Policy,
+    TaskSpec,
     TypeOptions,
     Unique,
     UniqueAmong,
@@ -117,7 +117,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
     submit = SubmitEach if is_newest and index > 40 and index % 2 else Submit
     tasks = tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3)))
-    visible = rng.choice((None, (tasks[0].kind.queue,))) if machine.version >= 4 else None
+    visible = rng.choice((None, (tasks[0].spec.queue,))) if machine.version >= 4 else None
     draws: tuple[tuple[int, Command[Any]], ...] = (
         (30, submit(tasks, visible)),
         (int(machine.version >= 4), SetKeyRetention(rng.choice((5_000, 86_400_000)))),
@@ -189,10 +189,10 @@ def flow_draws(rng: random.Random, machine: StateMachine) -> tuple[tuple[int, Co
 
 
 def definition(rng: random.Random, name: str) -> Definition:
-    kind = Kind(rng.choice(TYPES), "application/json", rng.choice(QUEUES), schedule=name)
+    spec = TaskSpec(rng.choice(TYPES), "application/json", rng.choice(QUEUES), schedule=name)
     timing = Timing(every_ms=rng.choice((300, 2_000)))
     overlap, catch_up = rng.choice(list(Overlap)), rng.choice(list(CatchUp))
-    return Definition(timing, b"{}", kind, None, overlap, catch_up, rng.choice((0, 0, 500)))
+    return Definition(timing, b"{}", spec, None, overlap, catch_up, rng.choice((0, 0, 500)))
 
 
 def plan_schedules(rng: random.Random, machine: StateMachine) -> PlanSchedules:

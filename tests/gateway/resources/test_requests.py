@@ -44,14 +44,14 @@ def test_what_the_submitter_leaves_out_is_filled_in() -> None:
 
     assert normalized(task.id) == task.id
     assert task.payload == b"1"
-    assert task.kind.content_type == "application/json"
-    assert (task.kind.queue, task.kind.priority, task.delay_ms, task.run_at_ms) == (
+    assert task.spec.content_type == "application/json"
+    assert (task.spec.queue, task.spec.priority, task.delay_ms, task.run_at_ms) == (
         "default",
         4,
         0,
         None,
     )
-    assert task.kind.policy == Policy()
+    assert task.spec.policy == Policy()
 
 
 def test_seconds_become_milliseconds_and_fractions_thousandths() -> None:
@@ -62,7 +62,7 @@ def test_seconds_become_milliseconds_and_fractions_thousandths() -> None:
     )
 
     assert task.delay_ms == 2
-    assert task.kind.policy == Policy(4, Backoff(500, 1_250, 10_000, 0), 1_000, 2_500, 0)
+    assert task.spec.policy == Policy(4, Backoff(500, 1_250, 10_000, 0), 1_000, 2_500, 0)
 
 
 def test_defaults_of_the_node_stand_where_the_submitter_is_silent() -> None:
@@ -70,8 +70,8 @@ def test_defaults_of_the_node_stand_where_the_submitter_is_silent() -> None:
 
     task = submissions.new_task(TASK | {"backoff": {"max": 60}}, {}, standard, Format.JSON)
 
-    assert task.kind.policy.max_attempts == 9
-    assert task.kind.policy.backoff == Backoff(1, 2_000, 60_000, 4)
+    assert task.spec.policy.max_attempts == 9
+    assert task.spec.policy.backoff == Backoff(1, 2_000, 60_000, 4)
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_defaults_of_the_node_stand_where_the_submitter_is_silent() -> None:
     [("low", 1), ("normal", 4), ("high", 7), ("critical", 9), (0, 0), (9, 9), (4.0, 4)],
 )
 def test_priorities_are_words_or_digits(priority: object, number: int) -> None:
-    assert new_task(TASK | {"priority": priority}).kind.priority == number
+    assert new_task(TASK | {"priority": priority}).spec.priority == number
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_run_at_is_rfc_3339(run_at: str, milliseconds: int) -> None:
 def test_tags_are_a_sorted_set_and_meta_is_ordered() -> None:
     task = new_task(TASK | {"requires": ["gpu", "arm", "gpu"], "meta": {"b": "2", "a": ""}})
 
-    assert task.kind.requires == ("arm", "gpu")
+    assert task.spec.requires == ("arm", "gpu")
     assert task.extras == Extras(meta=(("a", ""), ("b", "2")))
 
 
@@ -110,8 +110,8 @@ def test_flow_control_is_passed_on() -> None:
         | {"limits": {"openai": 2, "db": 1}}
     )
 
-    assert (task.kind.holds_key, task.kind.tenant) == (True, "acme")
-    assert task.kind.limits == (("db", 1), ("openai", 2))
+    assert (task.spec.holds_key, task.spec.tenant) == (True, "acme")
+    assert task.spec.limits == (("db", 1), ("openai", 2))
     assert task.extras.key == "order-7"
     assert task.extras.unique[1:] == (UniqueAmong.RECENT, 1_500, True)
 
@@ -137,8 +137,8 @@ def test_tasks_with_flow_control_are_known(members: dict[str, object], *, expect
 def test_the_options_that_a_submission_omits_are_marked() -> None:
     given = {"limits": {"openai": 1}}
 
-    assert new_task(TASK).kind.left_out == 0b1111111111
-    assert new_task(TASK | given).kind.left_out == 0b0111111111
+    assert new_task(TASK).spec.left_out == 0b1111111111
+    assert new_task(TASK | given).spec.left_out == 0b0111111111
 
 
 def test_a_worker_states_the_limits_of_a_type() -> None:
@@ -364,11 +364,11 @@ def test_a_similar_valid_submission_does_not_hide_an_error(members: dict[str, ob
 
 
 def test_equal_submissions_follow_the_defaults_format_and_rules_of_their_request() -> None:
-    kinds = {
-        submissions.new_task(TASK, {}, standard, written_in, rules=rules).kind
+    specs = {
+        submissions.new_task(TASK, {}, standard, written_in, rules=rules).spec
         for standard in (PLAIN, SubmitDefaults(max_attempts=9))
         for written_in in Format
         for rules in (2, 3)
     }
 
-    assert len(kinds) == 8
+    assert len(specs) == 8

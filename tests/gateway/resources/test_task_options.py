@@ -93,13 +93,13 @@ def test_submissions_with_their_own_options_share_one_record():
     first = new_task(key="a", meta={"n": "1"}, delay=1, unique=5, unique_key="a", tenant="x")
     second = new_task(key="b", meta={"n": "2"}, delay=2, unique=6, unique_key="b", tenant="x")
 
-    assert first.kind is second.kind
+    assert first.spec is second.spec
     assert (second.extras.key, second.extras.meta, second.delay_ms) == ("b", (("n", "2"),), 2_000)
     assert first.extras.unique.digest != second.extras.unique.digest
 
 
 def test_a_similar_submission_does_not_pass_on_its_tenant():
-    assert [new_task(tenant=name).kind.tenant for name in "aba"] == ["a", "b", "a"]
+    assert [new_task(tenant=name).spec.tenant for name in "aba"] == ["a", "b", "a"]
 
 
 @pytest.mark.parametrize(

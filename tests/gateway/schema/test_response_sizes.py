@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.model import Lease, TaskStatus
-from quorate.cluster.state_machine.new_task import Extras, Kind, Policy
+from quorate.cluster.state_machine.new_task import Extras, Policy, TaskSpec
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.resources.task_responses import shown_task, tasks_fitting
@@ -31,7 +31,9 @@ values = st.recursive(
     max_leaves=50,
 )  # fmt: skip
 
-KIND = Kind("t" * 255, JSON, "q" * 128, 9, Policy(timeout_ms=(1 << 40) + 1, ttl_ms=(1 << 40) + 1))
+SPEC = TaskSpec(
+    "t" * 255, JSON, "q" * 128, 9, Policy(timeout_ms=(1 << 40) + 1, ttl_ms=(1 << 40) + 1)
+)
 TASK = TaskView(
     id=new_id(),
     type="t" * 255,
@@ -39,7 +41,7 @@ TASK = TaskView(
     content_type=JSON,
     queue="q" * 128,
     priority=9,
-    kind=KIND,
+    spec=SPEC,
     extras=None,
     meta=(),
     traceparent="0" * 55,
@@ -99,12 +101,12 @@ def is_bounded(given: Lease) -> bool:
         TASK._replace(progress=WORST, progress_content_type=JSON),
         TASK._replace(error="é" * 10_000),
         TASK._replace(extras=Extras(NOTES)),
-        TASK._replace(kind=KIND._replace(meta=NOTES)),
+        TASK._replace(spec=SPEC._replace(meta=NOTES)),
         TASK._replace(
-            kind=KIND._replace(requires=("日" * 128,) * 32, type="日" * 255), type="日" * 255
+            spec=SPEC._replace(requires=("日" * 128,) * 32, type="日" * 255), type="日" * 255
         ),
         TASK._replace(
-            extras=Extras(key="日" * 255), kind=KIND._replace(tenant="日" * 128, limits=LIMITS)
+            extras=Extras(key="日" * 255), spec=SPEC._replace(tenant="日" * 128, limits=LIMITS)
         ),
     ],
 )

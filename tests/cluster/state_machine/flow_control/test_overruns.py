@@ -207,7 +207,7 @@ def schedule_with_a_timeout(overlap, max_attempts):
     planner.worker(slots=4)
     wanted = definition(overlap=overlap)
     policy = Policy(timeout_ms=TIMEOUT_MS, max_attempts=max_attempts)
-    planner.do(PutSchedule("s", wanted._replace(kind=wanted.kind._replace(policy=policy))))
+    planner.do(PutSchedule("s", wanted._replace(spec=wanted.spec._replace(policy=policy))))
     planner.plan()
     planner.pass_time(MINUTE_MS)
     (first,) = planner.held()

@@ -71,8 +71,8 @@ def is_equal(new, task, visible):
     if not other or (other.digest, other.in_queue) != (unique.digest, unique.in_queue):
         return False
     if unique.in_queue:
-        return (task.kind.queue, task.kind.tenant) == (new.kind.queue, new.kind.tenant)
-    return visible is None or task.kind.queue in visible
+        return (task.spec.queue, task.spec.tenant) == (new.spec.queue, new.spec.tenant)
+    return visible is None or task.spec.queue in visible
 
 
 class JudgedDriver(FlowDriver):
@@ -117,15 +117,15 @@ class History:
         for _ in range(self.rng.randint(1, 4)):
             self.count += 1
             new = new_task(self.rng, self.count)
-            visible = self.rng.choice((None, (new.kind.queue,)))
+            visible = self.rng.choice((None, (new.spec.queue,)))
             equal = self.equal_to(new, visible)
             reply = self.driver.do(Submit((new,), visible)).tasks[0]
             assert reply == SubmittedTask(equal or new.id, reply.status, equal is not None)
             unique = new.extras and new.extras.unique
             if equal is None and unique and unique.among is UniqueAmong.RECENT:
-                owner = new.kind.tenant if unique.in_queue else None
+                owner = new.spec.tenant if unique.in_queue else None
                 task = self.driver.machine.state.task("default", new.id)
-                self.recent[new.kind.queue, unique.digest, unique.in_queue, owner] = task
+                self.recent[new.spec.queue, unique.digest, unique.in_queue, owner] = task
 
     def equal_to(self, new, visible):
         """The id of the task that counts as equal to a new one."""
@@ -234,14 +234,14 @@ class History:
         for task in state.namespace("default").tasks.values():
             if task.status is not PENDING or (task.run is not None and task.run.is_suspect):
                 continue
-            if task.kind.queue_record.is_paused or not self.driver.judge.may_start(task.id):
+            if task.spec.queue_record.is_paused or not self.driver.judge.may_start(task.id):
                 continue
             free = [
                 worker.id
-                for group in state.groups.by_queue.get(("default", task.kind.queue), ())
+                for group in state.groups.by_queue.get(("default", task.spec.queue), ())
                 for worker in group.available
-                if group.serves(task.kind.type)
-                and all(tag in group.tags for tag in task.kind.requires)
+                if group.serves(task.spec.type)
+                and all(tag in group.tags for tag in task.spec.requires)
             ]
             assert not free, f"{task.id} waits, but {free} are free"
 

@@ -73,10 +73,10 @@ def test_no_step_frees_more_than_a_block_of_those_that_wait(driver):
 def test_no_step_frees_more_than_a_page_of_tasks(driver):
     page = 1 << PAGE_BITS
     driver.submit(*(f"t{n}" for n in range(4 * page)))
-    # All tasks share this `Kind` object, so its reference count shows how many tasks are left.
-    kind = driver.machine.state.task("default", "t0").kind
+    # All tasks share this `TaskSpec` object, so its reference count shows how many tasks are left.
+    spec = driver.machine.state.task("default", "t0").spec
 
-    held = [sys.getrefcount(kind) for _ in driver.machine.become(StateMachine())]
+    held = [sys.getrefcount(spec) for _ in driver.machine.become(StateMachine())]
 
     assert held[0] - held[-1] >= 4 * page
     assert max(before - after for before, after in pairwise(held)) <= page

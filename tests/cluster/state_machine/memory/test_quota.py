@@ -98,7 +98,7 @@ def test_the_room_asked_for_is_the_room_taken(driver, limit):
     times = {} if limit == "ttl_ms" else {limit: 5}
     meta, trace = (("name", "välue"),), "00-1"
     new = NewTask.of("a", "t", b"x", "json", policy=policy, meta=meta, traceparent=trace, **times)
-    driver.submit("same kind", policy=policy, content_type="json")
+    driver.submit("same spec", policy=policy, content_type="json")
     before = driver.machine.state.bytes_used
 
     driver.do(Submit((new,)))

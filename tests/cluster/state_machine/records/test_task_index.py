@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Listing
 from quorate.cluster.state_machine.records.tasks import EntryStamp, Run, Task
@@ -15,8 +15,8 @@ STATUSES = (TaskStatus.PENDING, TaskStatus.PROCESSING, TaskStatus.COMPLETED)
 
 
 def a_task(number, status=TaskStatus.PENDING, queue="q", type_="t", worker_id=None):
-    kind = StateMachine().state.open_kind(Kind(type_, "json", queue))
-    task = Task(f"t{number}", b"", kind, None, status, EntryStamp(1, 1, 0, 0), number)
+    spec = StateMachine().state.open_spec(TaskSpec(type_, "json", queue))
+    task = Task(f"t{number}", b"", spec, None, status, EntryStamp(1, 1, 0, 0), number)
     task.run = None if worker_id is None else Run(worker_id=worker_id)
     return task
 

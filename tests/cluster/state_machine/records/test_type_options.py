@@ -49,8 +49,8 @@ def test_what_a_submission_leaves_out_is_as_its_type_says(driver):
     driver.do(pay())
 
     task = driver.task("a")
-    assert (task.queue, task.priority, task.kind.requires, task.meta) == PAY[1:3] + PAY[8:10]
-    assert task.kind.policy == Policy(*PAY[3:8])
+    assert (task.queue, task.priority, task.spec.requires, task.meta) == PAY[1:3] + PAY[8:10]
+    assert task.spec.policy == Policy(*PAY[3:8])
 
 
 def test_what_a_submission_gives_wins(driver):
@@ -59,8 +59,8 @@ def test_what_a_submission_gives_wins(driver):
     driver.do(pay(left_out=0, queue="mine", meta=(("k", "v"),)))
 
     task = driver.task("a")
-    assert (task.queue, task.priority, task.kind.policy) == ("mine", 4, Policy())
-    assert (task.kind.requires, task.meta) == ((), (("k", "v"),))
+    assert (task.queue, task.priority, task.spec.policy) == ("mine", 4, Policy())
+    assert (task.spec.requires, task.meta) == ((), (("k", "v"),))
 
 
 def test_an_option_of_which_the_type_says_nothing_is_as_it_was_submitted(driver):
@@ -69,7 +69,7 @@ def test_an_option_of_which_the_type_says_nothing_is_as_it_was_submitted(driver)
     driver.do(pay(queue="of the gateway"))
 
     task = driver.task("a")
-    assert (task.queue, task.kind.policy) == ("of the gateway", Policy(max_attempts=1))
+    assert (task.queue, task.spec.policy) == ("of the gateway", Policy(max_attempts=1))
 
 
 def test_a_worker_is_told_the_meta_of_the_type(driver):
@@ -176,10 +176,10 @@ def test_options_that_equal_what_was_submitted_change_nothing(driver):
 
     driver.do(pay())
 
-    assert driver.machine.state.task("default", "a").kind.plain == pay().tasks[0].kind
+    assert driver.machine.state.task("default", "a").spec.plain == pay().tasks[0].spec
 
 
-def test_submissions_that_share_a_kind_share_what_comes_of_it(driver):
+def test_submissions_that_share_a_spec_share_what_comes_of_it(driver):
     set_options(driver, PAY)
     (first,) = pay("a").tasks
 
@@ -187,4 +187,4 @@ def test_submissions_that_share_a_kind_share_what_comes_of_it(driver):
     driver.do(Submit((first._replace(id="b"),)))
 
     tasks = [driver.machine.state.task("default", task_id) for task_id in "ab"]
-    assert tasks[0].kind is tasks[1].kind
+    assert tasks[0].spec is tasks[1].spec

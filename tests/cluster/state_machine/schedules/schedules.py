@@ -1,7 +1,7 @@
 """A test driver that computes the due times of schedules, as the leader of a cluster does."""
 
 from quorate.cluster.state_machine.commands import RaiseVersion, Refused, Tick
-from quorate.cluster.state_machine.new_task import Kind
+from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
 from quorate.cluster.state_machine.schedules.records import (
@@ -19,8 +19,8 @@ START_MS = 1_000_000  # The driver's first wall time.
 
 
 def definition(name="s", every_ms=MINUTE_MS, queue="default", payload=b"{}", **fields):
-    kind = Kind("t", "json", queue, schedule=name)
-    return Definition(Timing(every_ms=every_ms), payload, kind, **fields)
+    spec = TaskSpec("t", "json", queue, schedule=name)
+    return Definition(Timing(every_ms=every_ms), payload, spec, **fields)
 
 
 class Planner(Driver):

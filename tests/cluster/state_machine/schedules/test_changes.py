@@ -274,7 +274,7 @@ def test_schedules_and_moments_are_counted(planner):
 def test_from_version_4_events_have_the_queue_of_the_type(version, left_out, queue):
     driver = Planner()
     driver.do(RaiseVersion(version), SetTypeOptions(("t",), (TypeOptions("t", "payroll"),)))
-    following = definition()._replace(kind=definition().kind._replace(left_out=left_out))
+    following = definition()._replace(spec=definition().spec._replace(left_out=left_out))
 
     applied = driver.entry(PutSchedule("s", following), DeleteSchedule("s"))
 

@@ -9,7 +9,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, due_key
-from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Kind, Policy
+from quorate.cluster.state_machine.new_task import Backoff, Extras, Idempotency, Policy, TaskSpec
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.parts import BYTES_MAX, RECORDS_MAX
@@ -48,7 +48,7 @@ from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.cluster.state_machine.copying import NUMBERS, TALLY, copy_of, load, msgpacked
 from tests.cluster.state_machine.forms import sources_only
 
-KIND = Kind(
+SPEC = TaskSpec(
     "t", "json", "q", 9, Policy(1, Backoff(2, 3, 4, 5), 6, 7, 4), ("gpu",), "s",
     3, "url", (("k", "v"),), ("default", 4, (), (), ()),
 )  # fmt: skip
@@ -61,7 +61,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *NUMBERS,
         "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "_on_opened", "_on_ended",
-        "keys", "type_options", "kinds", "flow", "unique_tasks",
+        "keys", "type_options", "specs", "flow", "unique_tasks",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
@@ -136,8 +136,8 @@ def test_every_field_of_a_task_is_kept():
     task.timer = due_key(8 + 4, 5)
     machine = StateMachine()
     machine.state.machine_version = NEWEST_VERSION
-    task.kind = machine.state.open_kind(KIND)
-    namespace = task.kind.namespace_record
+    task.spec = machine.state.open_spec(SPEC)
+    namespace = task.spec.namespace_record
     namespace.tasks[task.id] = task
     namespace.listing.extend([task])
     namespace.tally.submitted_ever = 1
@@ -360,7 +360,7 @@ def test_what_many_share_is_one_in_memory(driver):
     tasks = load(msgpacked(dump(driver.machine))).state.namespaces["default"].tasks
 
     first, last = tasks["task0"], tasks[f"task{RECORDS_MAX}"]
-    assert first.kind is last.kind
+    assert first.spec is last.spec
 
 
 def test_tasks_of_one_entry_share_its_moment(driver):

@@ -1,7 +1,7 @@
 """Submitting tasks."""
 
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.new_task import Kind, NewTask, Policy
+from quorate.cluster.state_machine.new_task import NewTask, Policy, TaskSpec
 from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, blank_task
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
@@ -34,9 +34,9 @@ def test_independent_submissions_are_accepted_or_refused_separately(driver):
 def test_the_fast_constructors_set_every_field_to_its_default(driver):
     driver.submit("a")
     known = driver.machine.state.task("default", "a")
-    expected = Task("b", b"", known.kind, None, known.status, known.created, 7)
+    expected = Task("b", b"", known.spec, None, known.status, known.created, 7)
 
-    assert repr(blank_task("b", b"", known.kind, known.created, 7)) == repr(expected)
+    assert repr(blank_task("b", b"", known.spec, known.created, 7)) == repr(expected)
     assert repr(blank_run()) == repr(Run())
 
 
@@ -62,8 +62,8 @@ def test_a_task_reads_as_it_was_submitted(driver):
     task = driver.task("a")
 
     assert (task.type, task.payload, task.content_type) == ("t", b"{}", "json")
-    assert (task.queue, task.priority, task.kind.policy) == ("q", 9, policy)
-    assert (task.kind.requires, task.meta) == (("gpu",), (("k", "v"),))
+    assert (task.queue, task.priority, task.spec.policy) == ("q", 9, policy)
+    assert (task.spec.requires, task.meta) == (("gpu",), (("k", "v"),))
     assert (task.traceparent, task.submitted_by) == ("00-1", "me")
     assert task.created_at_ms == 1_000_000
 
@@ -80,19 +80,19 @@ def test_a_batch_is_answered_in_its_order(driver):
     ]
 
 
-def test_a_batch_of_one_kind_is_taken_in_as_if_each_task_had_its_own():
-    kind = Kind("t", "json", policy=Policy(ttl_ms=9))
+def test_a_batch_of_one_spec_is_taken_in_as_if_each_task_had_its_own():
+    spec = TaskSpec("t", "json", policy=Policy(ttl_ms=9))
     delays = [0, 5, 0, 0]
     together, apart = Driver(), Driver()
     for driver in (together, apart):
         driver.worker("w", slots=2)
 
-    for driver, kinds in ((together, [kind] * 4), (apart, [Kind(*kind) for _ in delays])):
+    for driver, specs in ((together, [spec] * 4), (apart, [TaskSpec(*spec) for _ in delays])):
         driver.do(
             Submit(
                 tuple(
                     NewTask(f"t{at}", b"{}", each, delay_ms=delay)
-                    for at, (each, delay) in enumerate(zip(kinds, delays, strict=True))
+                    for at, (each, delay) in enumerate(zip(specs, delays, strict=True))
                 )
             )
         )
@@ -101,14 +101,14 @@ def test_a_batch_of_one_kind_is_taken_in_as_if_each_task_had_its_own():
     assert list(dump(together.machine)) == list(dump(apart.machine))
 
 
-def test_tasks_of_equal_kinds_share_one_record(driver):
-    kind = Kind("t", "json")
-    for task_id, each in (("a", kind), ("b", kind), ("c", Kind(*kind))):
+def test_tasks_of_equal_specs_share_one_record(driver):
+    spec = TaskSpec("t", "json")
+    for task_id, each in (("a", spec), ("b", spec), ("c", TaskSpec(*spec))):
         driver.do(Submit((NewTask(task_id, b"{}", each),)))
 
     a, b, c = (driver.machine.state.task("default", task_id) for task_id in "abc")
 
-    assert a.kind is b.kind is c.kind
+    assert a.spec is b.spec is c.spec
 
 
 def test_the_same_id_with_the_same_body_is_the_same_task(driver):
