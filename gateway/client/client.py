@@ -2,28 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
 from quorate.gateway.client.calls import Pages, Queues
-from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller, Object
+from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
+from quorate.gateway.client.middleware import Middleware, Outgoing, entered
 from quorate.gateway.client.schedules import Schedules
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.gateway.client.traces import traced, with_traceparent
 from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
-from quorate.gateway.tracing.active import active
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
-
-_MINIMAL = {"prefer": MINIMAL}  # Request only the task's id, because a handle needs nothing else.
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -57,7 +55,9 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         """
         credentials = Credentials.given(token, ca_file, client_cert, client_key)
         super().__init__(Caller(urls, patience_seconds=patience_seconds, credentials=credentials))
-        self._traceparent = traceparent
+        self._middleware: list[Middleware[Outgoing]] = [traced]
+        if traceparent is not None:
+            self._middleware.insert(0, partial(with_traceparent, traceparent))
 
     async def __aenter__(self) -> Self:
         return self
@@ -101,8 +101,10 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
             TypeError, ValueError, OverflowError: the data cannot be serialized.
         """
         submission = submission_of(task, *args, **kwargs)
-        body = submission.body()
-        answer = await self._send("submit", body, (body,), _MINIMAL)
+        # Request only the task's id, because a handle needs nothing else.
+        outgoing = Outgoing([submission.body()], {"prefer": MINIMAL})
+        with entered(self._middleware, outgoing):
+            answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
         task_id, is_duplicate = answer.value["task_id"], "duplicate" in answer.value
         return Handle(
             self,
@@ -119,35 +121,16 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
             InvalidRequest: as in `submit`; `errors` names the item, such as `tasks[9].priority`.
         """
         submissions = list(submissions)
-        tasks = [submission.body() for submission in submissions]
-        if not tasks:
+        if not submissions:
             return []
-        answer = await self._send("submit_batch", {"tasks": tasks}, tasks, {})
+        outgoing = Outgoing([submission.body() for submission in submissions], {})
+        with entered(self._middleware, outgoing):
+            body = {"tasks": outgoing.tasks}
+            answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
         return [
             Handle(self, task_id, known_index=answer.index, returns=submission.returns)
             for task_id, submission in zip(answer.value["task_ids"], submissions, strict=True)
         ]
-
-    def _send(
-        self, name: str, body: Object, tasks: Sequence[Object], extras: Mapping[str, str]
-    ) -> Awaitable[Answer]:
-        """Make the call that submits *tasks*, with the caller's trace context if there is one."""
-        trace = self._traceparent() if self._traceparent is not None else None
-        if trace is not None:
-            extras = {"traceparent": trace, **extras}
-        elif (spans := active()) is not None:
-            return self._send_in_span(spans.submit(tasks), name, body, extras)
-        return self._caller.call(name, body, extras=extras)
-
-    async def _send_in_span(
-        self,
-        span: AbstractContextManager[Mapping[str, str]],
-        name: str,
-        body: Object,
-        extras: Mapping[str, str],
-    ) -> Answer:
-        with span as trace:
-            return await self._caller.call(name, body, extras={**trace, **extras})
 
     @overload
     def handle(self, task_id: str) -> Handle[Any]: ...

@@ -8,7 +8,7 @@ because a queue can have tasks of many types.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 Attributes = dict[str, str | int]
 
@@ -32,6 +32,18 @@ LOG_INDEX = "quorate.log.index"
 NODE = "quorate.node.id"
 
 _QUORATE: Attributes = {SYSTEM: "quorate"}
+
+
+class Attempt(Protocol):
+    """What the spans of a run need from its `Context`."""
+
+    task_id: str
+    type: str
+    queue: str
+    attempt: int
+    traceparent: str | None
+    tracestate: str | None
+    waited_seconds: float | None
 
 
 def name_of(operation: str, types: Sequence[str]) -> str:
@@ -64,13 +76,14 @@ def committed(answer: Mapping[str, Any], index: str | None) -> Attributes:
     return attributes | ({DUPLICATE: 1} if "duplicate" in answer else {})
 
 
-def attempt(lease: Mapping[str, Any], operation: str) -> Attributes:
+def attempt(run: Attempt, operation: str) -> Attributes:
     """Return the attributes for a leased task's `wait` or `run` span."""
-    attributes = _QUORATE | {
+    attributes: Attributes = {
+        **_QUORATE,
         OPERATION: operation,
-        DESTINATION: lease["queue"],
-        MESSAGE_ID: lease["id"],
-        TASK_TYPE: lease["type"],
-        ATTEMPT: lease["attempt"],
+        DESTINATION: run.queue,
+        MESSAGE_ID: run.task_id,
+        TASK_TYPE: run.type,
+        ATTEMPT: run.attempt,
     }
     return attributes | ({OPERATION_TYPE: "process"} if operation == "run" else {})

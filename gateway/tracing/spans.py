@@ -42,8 +42,8 @@ class Spans:
             yield
 
     @contextmanager
-    def submit(self, tasks: Sequence[Mapping[str, Any]]) -> Iterator[dict[str, str]]:
-        """Record the submission of these request bodies. Yields the headers to send with it.
+    def submit(self, tasks: Sequence[Mapping[str, Any]], headers: dict[str, str]) -> Iterator[None]:
+        """Record the submission of these request bodies, and add its span to *headers*.
 
         The span is not made the current span. Otherwise a connection that is opened during the
         submission would inherit the span, and would keep it after it has ended.
@@ -52,7 +52,8 @@ class Spans:
         attributes = conventions.submit(tasks)
         span = self._tracer.start_span(name, kind=SpanKind.PRODUCER, attributes=attributes)
         with _ended(span):
-            yield _headers(trace.set_span_in_context(span))
+            headers.update(_headers(trace.set_span_in_context(span)))
+            yield
 
     @contextmanager
     def commit(self, headers: Mapping[str, str], node_id: str) -> Iterator[Commit]:
@@ -63,23 +64,23 @@ class Spans:
         with _current(own), _ended(span):
             yield Commit(span, {} if trace.INVALID_SPAN is not _span_in(parent) else _headers(own))
 
-    def run(self, lease: Mapping[str, Any]) -> RunSpan:
+    def run(self, run: conventions.Attempt) -> RunSpan:
         """Record how long a leased task has waited, and begin the span of its run."""
-        headers = {name: lease.get(name) or "" for name in ("traceparent", "tracestate")}
+        headers = {"traceparent": run.traceparent or "", "tracestate": run.tracestate or ""}
         parent = _W3C.extract(headers, Context())
         if _span_in(parent) is not trace.INVALID_SPAN:
-            self._wait(lease, parent)
-        name = conventions.name_of("run", [lease["type"]])
-        attributes = conventions.attempt(lease, "run")
+            self._wait(run, parent)
+        name = conventions.name_of("run", [run.type])
+        attributes = conventions.attempt(run, "run")
         span = self._tracer.start_span(name, parent, SpanKind.CONSUMER, attributes)
         return RunSpan(span, parent)
 
-    def _wait(self, lease: Mapping[str, Any], parent: Context) -> None:
-        waited = lease.get("waited")  # Seconds. Older nodes do not send this field.
-        if waited is None:
+    def _wait(self, run: conventions.Attempt, parent: Context) -> None:
+        waited = run.waited_seconds
+        if waited is None:  # Older nodes do not send it.
             return
-        name = conventions.name_of("wait", [lease["type"]])
-        attributes = conventions.attempt(lease, "wait")
+        name = conventions.name_of("wait", [run.type])
+        attributes = conventions.attempt(run, "wait")
         ended = time.time_ns()
         began = ended - int(waited * _NANOSECONDS)
         span = self._tracer.start_span(name, parent, attributes=attributes, start_time=began)
@@ -106,11 +107,9 @@ class RunSpan:
         self._span = span
         self._context = trace.set_span_in_context(span, parent)
 
-    @contextmanager
-    def current(self) -> Iterator[None]:
-        """Make this span current inside the `with` block, including for work started there."""
-        with _current(self._context):
-            yield
+    def make_current(self) -> None:
+        """Make this span the current one for as long as the current context variables live."""
+        context.attach(self._context)
 
     def end(self, error: str | None, exception: Mapping[str, Any] | None) -> None:
         """End the span. *error* and *exception* describe a failure, as the worker reports them."""

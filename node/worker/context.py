@@ -116,6 +116,7 @@ class Context:
     meta: Mapping[str, str] = field(default_factory=dict)
     traceparent: str | None = None
     tracestate: str | None = None
+    waited_seconds: float | None = None  # How long a task with a trace context waited to start.
     scheduled_for: datetime | None = None  # When the task was due, if a schedule submitted it.
     last_checkpoint: Any = None  # The last checkpoint that an earlier attempt saved, or None.
     cancelled: Cancellation = field(default_factory=Cancellation)

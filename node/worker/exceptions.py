@@ -29,12 +29,9 @@ _PART_CHARACTERS_MAX = 2_000  # The limit for one frame, or for one exception's 
 _LEVELS = 8  # In the message to the cluster, an attribute is nested at most this many levels deep.
 # The modules that call handlers.
 _CALLERS = frozenset(
-    f"quorate.{name}"
-    for name in (
-        *("node.worker.executor", "node.worker.handler_process", "node.worker.process_pool"),
-        "django.handlers",
-    )
-)
+    f"quorate.node.worker.{name}"
+    for name in ("calling", "executor", "handler_process", "process_pool")
+) | {"quorate.django.handlers"}
 
 _repr = Repr()
 _repr.maxstring = _repr.maxother = ATTRIBUTE_CHARACTERS_MAX

@@ -10,26 +10,24 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from types import CoroutineType
 from typing import Any, Protocol
 
+from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
-from quorate.node.worker.context import Context, GiveUp, Progress
+from quorate.node.worker.calling import Unfinished, on_loop, on_thread
+from quorate.node.worker.context import Context, Progress
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.outcomes import (
     STOPPED,
-    Completed,
     Failed,
     Outcome,
-    exited,
     failure,
-    unspeakable,
 )
 from quorate.node.worker.process_pool import Processes
-from quorate.node.worker.tasks import Handler, kept, kept_with_size
+from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
 # How many times workers try to start a task whose data the submitter did not check against the
@@ -63,7 +61,10 @@ class Run:
         *,
         processes: Processes,
         listener: Listener,
+        middleware: Sequence[Middleware[Context]] = (),
+        variables: contextvars.Context | None = None,
     ) -> None:
+        """The run gets its own copy of the context *variables*, by default of the current ones."""
         self._handler = handler
         self._payload = lease["data"]
         # Older nodes do not send these two fields.
@@ -71,6 +72,8 @@ class Run:
         self._failed_starts = lease.get("failed_starts", 0)
         self._processes = processes
         self._listener = listener
+        self._middleware = middleware
+        self._variables = contextvars.copy_context() if variables is None else variables.copy()
         self._loop = asyncio.get_running_loop()
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
@@ -85,6 +88,7 @@ class Run:
             traceparent=lease["traceparent"],
             tracestate=lease.get("tracestate"),  # Older nodes do not send this field.
             scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
+            waited_seconds=lease.get("waited"),
             last_checkpoint=reporter.progress.checkpoint,
             on_progress=reporter.on_progress,
             on_checkpoint=reporter.on_checkpoint,
@@ -95,15 +99,14 @@ class Run:
         if self.context.is_cancelled:
             self._listener.on_outcome(self.context.lease_token, STOPPED)
             return
-        try:
-            arguments = self._handler.bind(self._payload, self._argument)
-            if not self._handler.in_process:  # The handler's process converts its arguments itself.
-                arguments = self._handler.read(arguments)
-        except GiveUp as error:
-            misfit = self._failed(failure(error), None)
-            self._listener.on_outcome(self.context.lease_token, misfit)
-            return
-        self._follow(self._begin(arguments))
+        handler, context = self._handler, self.context
+        enter = partial(entered, self._middleware, context)
+        call = partial(_call, handler, context, self._payload, self._argument, self._processes)
+        if handler.in_process or handler.is_async:
+            self._follow(self._loop.create_task(on_loop(enter, call), context=self._variables))
+        else:
+            name = f"{handler.name} {context.task_id}"
+            self._follow(on_thread(enter, call, self._variables, name=name))
 
     def stop(self) -> None:
         """Ask the handler to stop. The listener still gets its outcome.
@@ -141,15 +144,6 @@ class Run:
         work.cancel()
         await asyncio.wait([work], timeout=END_SECONDS)
 
-    def _begin(self, arguments: dict[str, Any]) -> asyncio.Future[Any]:
-        handler, context = self._handler, self.context
-        if handler.in_process:
-            return self._loop.create_task(self._processes.run(handler, context, arguments))
-        call = partial(handler.function, context, **arguments)
-        if handler.is_async:
-            return self._loop.create_task(_contain(call))
-        return _in_thread(call, name=f"{handler.name} {context.task_id}")
-
     def _follow(self, work: asyncio.Future[Any]) -> None:
         self._work = work
         work.add_done_callback(self._on_end)
@@ -159,35 +153,21 @@ class Run:
         if work.cancelled():
             outcome = STOPPED
         elif (error := work.exception()) is not None:
-            outcome = self._failed(failure(error), error)
-        elif isinstance(result := work.result(), CoroutineType):
+            outcome = self._judge_start(failure(error))
+            self._variables.copy().run(self._log, outcome, error)
+        elif isinstance(result := work.result(), Unfinished):
             self._continue(result)
             return
         else:
-            outcome = self._completed(result)
+            outcome = result
         self._listener.on_outcome(self.context.lease_token, outcome)
 
-    def _continue(self, work: Coroutine[Any, Any, Any]) -> None:
-        """Run a coroutine that the handler returned.
-
-        This happens if a decorator wraps an async handler in a plain function.
-        """
+    def _continue(self, unfinished: Unfinished) -> None:
+        work = self._loop.create_task(unfinished.finish(), context=self._variables)
+        work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
+        self._follow(work)
         if self.context.is_cancelled:
-            work.close()
-            self._listener.on_outcome(self.context.lease_token, STOPPED)
-        else:
-            self._follow(self._loop.create_task(_contain(lambda: work)))
-
-    def _completed(self, result: Any) -> Outcome:
-        try:
-            return Completed(*kept_with_size(result))
-        except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            return self._failed(unspeakable(error), None)
-
-    def _failed(self, failed: Failed, error: BaseException | None) -> Failed:
-        failed = self._judge_start(failed)
-        self._log(failed, error)
-        return failed
+            work.cancel()
 
     def _judge_start(self, failed: Failed) -> Failed:
         """Turn repeated start failures into a final failure if nobody checked the task's data.
@@ -208,19 +188,33 @@ class Run:
             return failed
         return replace(failed, started=True, retry=False)
 
-    def _log(self, failed: Failed, error: BaseException | None) -> None:
+    def _log(self, failed: Failed, error: BaseException) -> None:
         """Log the failure with the traceback, which may come from the handler's process."""
         context = self.context
         task = f"task {context.task_id} of type {context.type}"
         raised = f"{task} failed in attempt {context.attempt}"
         if not failed.started:
             log.warning("%s could not be started and is tried again: %s", task, failed.error)
-        elif failed.exception is None or error is None:
+        elif failed.exception is None:
             log.error("%s: %s", raised, failed.error)
         elif isinstance(error.__cause__, RaisedInProcess):
             log.error("%s\n%s", raised, error.__cause__)
         else:
             log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
+
+
+def _call(
+    handler: Handler[..., Any],
+    context: Context,
+    payload: Any,
+    argument: str | None,
+    processes: Processes,
+) -> Any:
+    """Call the handler with the task's data. The result is awaitable unless it runs on a thread."""
+    arguments = handler.bind(payload, argument)
+    if handler.in_process:  # The handler's process converts its arguments itself.
+        return processes.run(handler, context, arguments)
+    return handler.function(context, **handler.read(arguments))
 
 
 class _Reporter:
@@ -256,46 +250,3 @@ class _Reporter:
 
 # One lock is enough for all runs, because each run holds it only briefly.
 _PROGRESS_LOCK = threading.Lock()
-
-
-async def _contain(call: Callable[[], Any]) -> Any:
-    try:
-        # Create the coroutine only here. If it were created earlier and the run were stopped before
-        # it began, the coroutine would never be awaited.
-        return await call()
-    except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
-        raise exited(error) from error
-
-
-def _in_thread(work: Callable[[], Any], *, name: str) -> asyncio.Future[Any]:
-    """Run *work* on a new daemon thread, which blocks neither other tasks nor the worker's exit."""
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[Any] = loop.create_future()
-    variables = contextvars.copy_context()
-
-    def finish(result: Any, error: BaseException | None) -> None:
-        if future.done():
-            return
-        if error is None:
-            future.set_result(result)
-        else:
-            future.set_exception(error)
-
-    def run() -> None:
-        result: Any = None
-        error: BaseException | None = None
-        try:
-            result = variables.run(work)
-        except SystemExit as raised:
-            error = exited(raised)
-        # A future cannot hold a StopIteration, so convert it as in PEP 479.
-        except StopIteration as raised:
-            error = RuntimeError("handler raised StopIteration")
-            error.__cause__ = raised
-        except BaseException as raised:  # noqa: BLE001 - Any exception fails the attempt.
-            error = raised
-        with contextlib.suppress(RuntimeError):  # The event loop is closed.
-            loop.call_soon_threadsafe(finish, result, error)
-
-    threading.Thread(target=run, name=name, daemon=True).start()
-    return future

@@ -12,13 +12,14 @@ import os
 import socket
 import sys
 import threading
+from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import msgpack
 
+from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
-from quorate.gateway.tracing.active import WORKER, attached
-from quorate.gateway.tracing.active import start as start_tracing
 from quorate.gateway.wire.values import simplified
 from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
@@ -28,11 +29,12 @@ from quorate.node.worker.handlers import import_module
 from quorate.node.worker.outcomes import (
     Completed,
     Outcome,
+    UnreportableError,
     exited,
     failure,
-    unspeakable,
 )
 from quorate.node.worker.tasks import Handler
+from quorate.node.worker.traces import continued
 
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
 _CHUNK_BYTES = 256 * 1024
@@ -56,8 +58,8 @@ def main(descriptor: int, process_name: str, level: str) -> None:
             unpacker.feed(chunk)
             for module, name, fields, arguments in unpacker:
                 reporter = _Reporter(connection, lock, fields["lease_token"])
-                trace = fields.pop("trace", None)
-                outcome = _run(module, name, reporter.context(fields), arguments, trace)
+                middleware = (partial(continued, fields.pop("trace", None)),)
+                outcome = _run(module, name, reporter.context(fields), arguments, middleware)
                 reporter.finish(outcome)
 
 
@@ -92,7 +94,7 @@ class _Reporter:
             except OSError:  # The worker is gone.
                 raise
             except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-                outcome = unspeakable(error)
+                outcome = failure(UnreportableError(error))
             else:
                 return
         kind = "failed" if outcome.started else "not_started"
@@ -109,17 +111,14 @@ def _run(
     name: str,
     context: Context,
     arguments: dict[str, Any],
-    trace: dict[str, str] | None,
+    middleware: Sequence[Middleware[Context]],
 ) -> Outcome:
-    """Run the handler. *trace* identifies the tracing span that the worker records for this run."""
     try:
         handler = _find(module, name)
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        if trace is not None:
-            start_tracing(WORKER, str(os.getpid()))
-        with attached(trace or {}):
+        with entered(middleware, context):
             return Completed(handler.function(context, **handler.read(arguments)))
     except SystemExit as error:
         return failure(exited(error))

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
 from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
-from quorate.node.worker.outcomes import Completed, Outcome, unspeakable
+from quorate.node.worker.outcomes import Completed, Outcome, UnreportableError, failure
 
 log = logging.getLogger(__name__)
 
@@ -304,7 +304,7 @@ class HeldLeases:
             log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
             if ask.name == "complete" and status not in {404, 409, 410}:
                 # Another attempt would produce the same invalid result.
-                held.outcome = unspeakable(ValueError(detail))
+                held.outcome = failure(UnreportableError(detail))
                 self._report(held)
                 return
         if ask.name == "progress":

@@ -87,6 +87,13 @@ class ProcessFailedError(Exception):
         self.interrupted = interrupted
 
 
+class UnreportableError(GiveUp):
+    """The handler's result cannot be sent. Another attempt would not help."""
+
+    def __init__(self, reason: Exception | str) -> None:
+        super().__init__(f"the result cannot be reported: {reason}")
+
+
 def failure(error: BaseException) -> Failed:
     """Convert *error* to a failure such as `ValueError: message`.
 
@@ -97,6 +104,8 @@ def failure(error: BaseException) -> Failed:
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, NotStarted):
         return Failed(_bounded(text), started=False)
+    if isinstance(error, UnreportableError):
+        return Failed(_bounded(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say
     # nothing about the cause, so it is left out.
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
@@ -108,11 +117,6 @@ def failure(error: BaseException) -> Failed:
         interrupted=_is_interruption(error),
         exception=None if is_own else describe(error),
     )
-
-
-def unspeakable(error: Exception) -> Failed:
-    """Return the failure for a result that cannot be sent. Another attempt would not help."""
-    return Failed(_bounded(f"the result cannot be reported: {error}"), retry=False)
 
 
 def _is_interruption(error: BaseException | None) -> bool:

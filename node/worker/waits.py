@@ -10,6 +10,10 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Iterator
+from functools import partial
+
+from quorate.gateway.client.handles import waits
+from quorate.node.worker.context import Context
 
 # Warn only after all handlers have waited this long. Shorter waits are normal.
 WARNING_SECONDS = 10.0
@@ -18,31 +22,35 @@ log = logging.getLogger(__name__)
 
 
 class Waiting:
-    """The handlers of one worker that wait for other tasks. Use it on the worker's event loop."""
+    """The handlers of one worker that wait for other tasks. Create it on the worker's loop."""
 
     def __init__(self, slots: int) -> None:
         self._slots = slots
+        self._loop = asyncio.get_running_loop()
         # Pairs of a handler's lease token and the id of the task that the handler waits for.
         self._waits: list[tuple[int, str]] = []
         self._warning: asyncio.TimerHandle | None = None
 
+    def watch(self, context: Context) -> None:
+        """A middleware: let the clients in this run report when they wait for a task."""
+        waits.set(partial(self._wait, context.lease_token))
+
     @contextlib.contextmanager
-    def wait(self, loop: asyncio.AbstractEventLoop, token: int, task_id: str) -> Iterator[None]:
+    def _wait(self, token: int, task_id: str) -> Iterator[None]:
         """Record that a handler waits for the task *task_id* until the `with` block ends.
 
         *token* is the handler's lease token. This can be called from any thread.
         """
-        _call(loop, self._begin, token, task_id)
+        _call(self._loop, self._begin, token, task_id)
         try:
             yield
         finally:
-            _call(loop, self._end, token, task_id)
+            _call(self._loop, self._end, token, task_id)
 
     def _begin(self, token: int, task_id: str) -> None:
         self._waits.append((token, task_id))
         if self._warning is None and self._are_all:
-            loop = asyncio.get_running_loop()
-            self._warning = loop.call_later(WARNING_SECONDS, self._warn)
+            self._warning = self._loop.call_later(WARNING_SECONDS, self._warn)
 
     def _end(self, token: int, task_id: str) -> None:
         self._waits.remove((token, task_id))

@@ -15,15 +15,12 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
-from quorate.gateway.client.handles import waits
 from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
@@ -39,10 +36,8 @@ from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.session import Session
 from quorate.node.worker.tasks import Handler, options_of, queues_of
+from quorate.node.worker.traces import traced
 from quorate.node.worker.waits import Waiting
-
-if TYPE_CHECKING:
-    from quorate.gateway.tracing.spans import RunSpan
 
 LEAVE_TIMEOUT_SECONDS = 5.0
 # If a signal ends a handler's process, the worker waits this long before it reports the task as
@@ -123,9 +118,6 @@ class TaskWorker:
             runs_max=settings.process_runs_max,
             memory_bytes_max=settings.process_memory_bytes_max,
         )
-        self._waiting = Waiting(settings.slots)
-        # The span of each run by lease token, if tracing is on.
-        self._spans: dict[int, RunSpan] = {}
         self._is_acting = self._is_batch_planned = False
         self._overdue: asyncio.TimerHandle | None = None
         self._heartbeats: HeartbeatSender | None = None
@@ -164,6 +156,7 @@ class TaskWorker:
             RequestRefused: the cluster rejected the worker's registration.
         """
         self._loop = asyncio.get_running_loop()
+        self._middleware = (traced, Waiting(self._settings.slots).watch)
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
@@ -301,11 +294,6 @@ class TaskWorker:
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
         self._runs.pop(token, None)
-        if (span := self._spans.pop(token, None)) is not None:
-            if isinstance(outcome, Failed):
-                span.end(outcome.error, outcome.exception)
-            else:
-                span.end(None, None)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
             self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:
@@ -350,7 +338,7 @@ class TaskWorker:
     def _do(self, action: Action) -> None:
         match action:
             case Start():
-                self._variables.copy().run(self._start, action.lease)
+                self._start(action.lease)
             case Ask():
                 self._link.ask(action)
             case Stop(token):
@@ -373,16 +361,16 @@ class TaskWorker:
             error = f"worker {self._settings.name} has no handler for type {lease['type']!r}"
             self.on_outcome(token, Failed(error, started=False))
             return
-        run = self._runs[token] = Run(handler, lease, processes=self._processes, listener=self)
-        waits.set(partial(self._waiting.wait, self._loop, token))
-        spans = active()
+        run = self._runs[token] = Run(
+            handler,
+            lease,
+            processes=self._processes,
+            listener=self,
+            middleware=self._middleware,
+            variables=self._variables,
+        )
         try:
-            if spans is None:
-                run.start()
-            else:
-                span = self._spans[token] = spans.run(lease)
-                with span.current():
-                    run.start()
+            run.start()
         # No thread could be started. Fail the attempt, so that the worker does not hold a lease for
         # a task that is not running.
         except RuntimeError as reason:

@@ -9,6 +9,7 @@ import logging
 import math
 import sys
 import threading
+from contextlib import contextmanager
 from typing import Any
 
 import msgpack
@@ -16,9 +17,16 @@ import pytest
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.node.worker import executor
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.executor import Run
-from quorate.node.worker.outcomes import STOPPED, Completed, Failed, Outcome
+from quorate.node.worker.outcomes import (
+    STOPPED,
+    Completed,
+    Failed,
+    HandlerExitedError,
+    Outcome,
+    UnreportableError,
+)
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.tasks import Handler, task
 from tests.node.worker import process_handlers
@@ -84,7 +92,7 @@ class Ear:
 class Begun:
     """A run with everything that it needs."""
 
-    def __init__(self, handler: Handler[..., Any], payload: Any, progress: Any = None) -> None:
+    def __init__(self, handler, payload, progress=None, middleware=()):
         self.processes = Processes("test")
         self.ear = Ear()
         self.run = Run(
@@ -102,6 +110,7 @@ class Begun:
             },
             processes=self.processes,
             listener=self.ear,
+            middleware=middleware,
         )
 
     async def outcome(self) -> Outcome:
@@ -415,3 +424,76 @@ async def test_a_run_that_is_stopped_at_once_causes_no_warning(
     del begun
     gc.collect()
     assert not [each for each in recwarn if "never awaited" in str(each.message)]
+
+
+def noting(seen):
+    """A middleware that adds to *seen* on which thread it is entered, and how the run ends."""
+
+    @contextmanager
+    def middleware(_context):
+        seen.append(threading.get_ident())
+        try:
+            yield
+        except BaseException as error:
+            seen.append(type(error))
+            raise
+        seen.append(None)
+
+    return middleware
+
+
+@task("decorated")
+def decorated(context, message):
+    return hopeless.function(context, message)
+
+
+@task("two_parameters")
+async def two_parameters(_context, one, other):
+    return one + other
+
+
+@task("unsendable")
+def unsendable(_context, _data):
+    return object()
+
+
+async def test_middleware_runs_on_the_thread_of_the_handler():
+    seen = []
+    handler = task("where")(lambda _context: threading.get_ident())
+
+    outcome = await Begun(handler, None, middleware=[noting(seen)]).outcome()
+
+    assert seen == [outcome.result, None]
+    assert outcome.result != threading.get_ident()
+
+
+@pytest.mark.parametrize(
+    ("handler", "payload", "raised"),
+    [
+        (broken, "no luck", ValueError),
+        (hopeless, "no use", GiveUp),
+        (decorated, "no use", GiveUp),
+        (two_parameters, {"one": 1}, NotStarted),
+        (exits, 3, HandlerExitedError),
+        (unsendable, None, UnreportableError),
+    ],
+)
+async def test_middleware_sees_why_a_run_fails(handler, payload, raised):
+    seen = []
+
+    await Begun(handler, payload, middleware=[noting(seen)]).outcome()
+
+    assert seen[1:] == [raised]
+
+
+async def test_middleware_is_exited_if_a_returned_coroutine_never_starts():
+    @task("late")
+    def late(context):
+        context.cancelled.set()
+        return asyncio.Event().wait()
+
+    seen = []
+
+    outcome = await Begun(late, None, middleware=[noting(seen)]).outcome()
+
+    assert (outcome, seen[1:]) == (STOPPED, [asyncio.CancelledError])

@@ -1,0 +1,47 @@
+"""Middleware: the one way to wrap a submission in a client, or a run in a worker.
+
+A middleware is a function that gets the subject and returns a context manager, or None if it has
+nothing to wrap. It sees an exception when the context manager exits. It may raise another one, but
+cannot suppress it. The subject of a submission is `Outgoing`, and that of a run is its `Context`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+Middleware = Callable[[T], AbstractContextManager[object] | None]
+
+
+@dataclass(slots=True)
+class Outgoing:
+    """The tasks that a client is about to submit in one call. Middleware may change both fields."""
+
+    tasks: list[dict[str, Any]]  # The request body of each task.
+    headers: dict[str, str]
+
+
+class _Entered(ExitStack):
+    def __exit__(self, *raised: Any) -> None:
+        super().__exit__(*raised)
+
+
+_NOTHING = nullcontext()
+
+
+def entered(middleware: Iterable[Middleware[T]], subject: T) -> AbstractContextManager[Any, None]:
+    """Enter each middleware in order. The returned context manager exits them in reverse."""
+    stack = None  # Created only if it is needed, because every task passes through here.
+    try:
+        for each in middleware:
+            if (scope := each(subject)) is not None:
+                stack = stack or _Entered()
+                stack.enter_context(scope)
+    except BaseException:
+        with stack or _NOTHING:
+            raise
+    return stack or _NOTHING

@@ -1,0 +1,107 @@
+"""Calls a handler inside its middleware: on the event loop, or on a thread of its own.
+
+The worker's middleware also wraps the wait for a handler's process. `executor.py` decides which of
+these functions a run needs, and what their exceptions mean.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import dataclass
+from types import CoroutineType
+from typing import Any
+
+from quorate.node.worker.outcomes import Completed, UnreportableError, exited
+from quorate.node.worker.tasks import kept_with_size
+
+Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
+
+
+@dataclass(frozen=True, slots=True)
+class Unfinished:
+    """A coroutine that a handler returned on its thread, and the middleware that is still open.
+
+    This happens if a decorator wraps an async handler in a plain function.
+    """
+
+    work: Coroutine[Any, Any, Any]
+    middleware: ExitStack[Any]
+
+    async def finish(self) -> Completed:
+        """Run the coroutine, and exit the middleware."""
+        return await on_loop(lambda: self.middleware, lambda: self.work)
+
+    def close(self) -> None:
+        """End a run that was stopped. If `finish` has run, this does nothing."""
+        self.work.close()
+        with contextlib.suppress(asyncio.CancelledError, Exception), self.middleware:
+            raise asyncio.CancelledError
+
+
+async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]]) -> Completed:
+    """Await the handler that *call* starts."""
+    with enter():
+        try:
+            # Create the coroutine only here. If it were created earlier and the run were stopped
+            # before it began, the coroutine would never be awaited.
+            result = await call()
+            while isinstance(result, CoroutineType):
+                result = await result
+        except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
+            raise exited(error) from error
+        return _completed(result)
+
+
+def on_thread(
+    enter: Enter, call: Callable[[], Any], variables: contextvars.Context, *, name: str
+) -> asyncio.Future[Completed | Unfinished]:
+    """Call the handler on a new daemon thread, which does not delay the worker's exit."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[Completed | Unfinished] = loop.create_future()
+
+    def finish(ended: Completed | Unfinished | BaseException) -> None:
+        if future.done():
+            return
+        if isinstance(ended, BaseException):
+            future.set_exception(ended)
+        else:
+            future.set_result(ended)
+
+    def run() -> None:
+        ended: Completed | Unfinished | BaseException
+        try:
+            ended = variables.run(_blocking, enter, call)
+        except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
+            ended = error
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            loop.call_soon_threadsafe(finish, ended)
+
+    threading.Thread(target=run, name=name, daemon=True).start()
+    return future
+
+
+def _blocking(enter: Enter, call: Callable[[], Any]) -> Completed | Unfinished:
+    with ExitStack() as middleware:
+        middleware.push(enter())
+        try:
+            result = call()
+        except SystemExit as error:
+            raise exited(error) from error
+        # A future cannot hold a StopIteration, so convert it as in PEP 479.
+        except StopIteration as error:
+            raise RuntimeError("handler raised StopIteration") from error
+        if isinstance(result, CoroutineType):
+            return Unfinished(result, middleware.pop_all())
+        return _completed(result)
+
+
+def _completed(result: Any) -> Completed:
+    try:
+        return Completed(*kept_with_size(result))
+    except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+        raise UnreportableError(error) from None

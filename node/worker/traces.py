@@ -1,0 +1,53 @@
+"""Middleware that records a run in the trace of its task."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING
+
+from quorate.gateway.tracing import active as tracing
+from quorate.node.worker.context import Context
+from quorate.node.worker.outcomes import STOPPED, failure
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import RunSpan
+
+
+def traced(context: Context) -> AbstractContextManager[None] | None:
+    """Record the spans `wait` and `run`, if tracing is on.
+
+    The worker does this also for a handler in a process, so that a killed process loses no span.
+    """
+    spans = tracing.active()
+    return None if spans is None else _Recording(spans.run(context))
+
+
+def continued(
+    trace: Mapping[str, str] | None, _context: Context
+) -> AbstractContextManager[object] | None:
+    """In a handler's process, make the worker's span `run` the current one. *trace* names it."""
+    if trace is None:
+        return None
+    tracing.start(tracing.WORKER, str(os.getpid()))
+    return tracing.attached(trace)
+
+
+class _Recording:
+    def __init__(self, span: RunSpan) -> None:
+        self._span = span
+
+    def __enter__(self) -> None:
+        # The span stays current after its end, for the worker's log line about a failure. Each run
+        # has context variables of its own.
+        self._span.make_current()
+
+    def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        if error is None:
+            self._span.end(None, None)
+            return
+        is_stopped = isinstance(error, asyncio.CancelledError | GeneratorExit)
+        failed = STOPPED if is_stopped else failure(error)
+        self._span.end(failed.error, failed.exception)
