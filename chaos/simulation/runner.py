@@ -48,7 +48,7 @@ LIVENESS_WRITES = 10
 CONVERGENCE_SECONDS = 10.0
 # The time between two comparisons of the nodes. If it were a multiple of a schedule's period, each
 # comparison could fall between the leader's and the followers' applying of the schedule's entry.
-LOOK_SECONDS = 0.047
+COMPARISON_SECONDS = 0.047
 # For each statistic in the report, the crash point (a named location in the product's code) whose
 # executions it counts.
 PASSED = {
@@ -215,7 +215,7 @@ class Simulation:
             client.end()
         deadline = self.world.now + CONVERGENCE_SECONDS
         while self.world.now < deadline and not self.world.is_halted:
-            self._run_until(self.world.now + LOOK_SECONDS)
+            self._run_until(self.world.now + COMPARISON_SECONDS)
             engines = [engine_of(node) for node in self.cluster.living]
             indexes = {None if each is None else each.applied_index for each in engines}
             is_equal = indexes == {max(self.judge.ledger, default=0)}
