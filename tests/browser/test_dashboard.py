@@ -479,8 +479,10 @@ async def others_know_the_leader(cluster: LocalCluster) -> None:
         async with aiohttp.ClientSession() as http:
             for url in cluster.urls[1:]:
                 async with http.get(f"{url}/cluster/history") as answer:
-                    marks = (await answer.json())["marks"]
-                if "leader_changed" not in {mark["kind"] for mark in marks}:
+                    history = await answer.json()
+                # A node whose gateway opened after the first election has no mark of it.
+                kinds = {mark["kind"] for mark in history["marks"]}
+                if "leader_changed" not in kinds and not history["steps"]["submitted"]:
                     return False
         return True
 
