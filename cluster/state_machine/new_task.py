@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
@@ -95,8 +95,8 @@ def _policy_of(values: tuple[Any, ...]) -> Policy:
 
 
 POLICY: Final = TaskSpec._fields.index("policy")
-_SPEC_FIELDS: Final = 7  # The number of leading `TaskSpec` fields that every release can read.
-SPEC_FIELDS_V3: Final = 15  # The number of those that state machine version 3 has.
+_SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
+SPEC_FIELDS_V3: Final[int] = 15  # The number of those that state machine version 3 has.
 _BLANK_SPEC: Final = TaskSpec("", "")
 _LATER_DEFAULTS: Final = _BLANK_SPEC[_SPEC_FIELDS:]
 
@@ -172,7 +172,7 @@ class TypeOptions(NamedTuple):
 LEFT_OUT_BITS: Final = {
     name: 1 << position for position, name in enumerate(TypeOptions._fields[1:])
 }
-TYPE_OPTIONS_FIELDS_V3: Final = 11  # The number of fields that state machine version 3 has.
+TYPE_OPTIONS_FIELDS_V3: Final[int] = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")
 
 
@@ -211,16 +211,18 @@ class Extras(NamedTuple):
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
         """Build the extras from unpacked *values*."""
-        extras = cls(*values)
-        if extras.unique is None:
-            return extras
-        digest, among, *others = cast("tuple[Any, ...]", extras.unique)
-        return extras._replace(unique=Unique(digest, UniqueAmong(among), *others))
+        if len(values) <= _UNIQUE or values[_UNIQUE] is None:
+            return cls(*values)
+        digest, among, *others = values[_UNIQUE]
+        given = list(values)
+        given[_UNIQUE] = Unique(digest, UniqueAmong(among), *others)
+        return cls(*given)
 
 
 NO_EXTRAS = Extras()
-_EXTRAS_FIELDS: Final = 3  # The number of leading `Extras` fields that every release can read.
-EXTRAS_FIELDS_V3: Final = 5  # The number of those that state machine version 3 has.
+_UNIQUE: Final = Extras._fields.index("unique")
+_EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that every release can read.
+EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
 _LATER_EXTRAS: Final = NO_EXTRAS[_EXTRAS_FIELDS:]
 
 

@@ -25,7 +25,7 @@ WAITING_MAX = 1_000  # Maximum number of waiting commands. If there are more, th
 _log = logging.getLogger(__name__)
 
 
-class StatedOptions:
+class RegisteredOptions:
     """The options that workers have registered through this node."""
 
     def __init__(self, replica: Replica) -> None:
@@ -35,7 +35,9 @@ class StatedOptions:
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     @asynccontextmanager
-    async def stating(self, command: SetTypeOptions | None, worker_id: str) -> AsyncIterator[None]:
+    async def registering(
+        self, command: SetTypeOptions | None, worker_id: str
+    ) -> AsyncIterator[None]:
         """Store the options, if any, of the worker that the body of this context registers.
 
         They are stored first, so that they apply once the worker is listed. The options of a lost

@@ -314,8 +314,8 @@ def _key_of(body: object, header: str, rules: int) -> str:
     try:
         key = _check_header(header, rules)
         if members.get(IDEMPOTENCY_KEY, key) != key:
-            said = f"differs from {IDEMPOTENCY_KEY.name} in the body: send only one of them"
-            members.refuse(HEADER, said)
+            message = f"differs from {IDEMPOTENCY_KEY.name} in the body: send only one of them"
+            members.refuse(HEADER, message)
     except Invalid as error:
         members.refuse(HEADER, error.errors[0][1])
     members.close()
@@ -333,7 +333,7 @@ def _keyed(new: NewTask, key: str, data: object) -> NewTask:
         # Add these fields only if they are set, so that other digests stay equal to those of
         # earlier versions, which lack the fields.
         body += (extras.key, extras.unique, *newer)
-    return new._replace(idempotency=Idempotency(key, _digest(body)))
+    return _new(NewTask, (*new[:-1], Idempotency(key, _digest(body))))
 
 
 def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:

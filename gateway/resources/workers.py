@@ -333,7 +333,7 @@ async def register(call: Call, registration: Registration) -> Reply[SessionRespo
     session, options = registration
     if not is_for_all_queues():
         options = None  # They affect all queues, so only a token for all queues may set them.
-    async with call.service.type_options.stating(options, session.worker_id):
+    async with call.service.type_options.registering(options, session.worker_id):
         committed = await call.service.propose(session)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: SessionResponse = {

@@ -9,11 +9,17 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 KEYS = {
-    *("flow_control_ratio", "flow_control_pause_ms"),
+    "flow_control_ratio",
+    "flow_control_pause_ms",
     "options_validation_ratio",
     "options_ratio",
-    *("apply_us_per_task", "apply_growth", "bytes_per_task", "accounted_error"),
-    *("longest_pause_ms", "snapshot_s", "load_s"),
+    "apply_us_per_task",
+    "apply_growth",
+    "bytes_per_task",
+    "accounted_error",
+    "longest_pause_ms",
+    "snapshot_s",
+    "load_s",
 }
 
 

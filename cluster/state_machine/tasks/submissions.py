@@ -117,7 +117,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
         ]
         scheduler.match(state)
         replies = [
-            SubmittedTask(task_id, None if task is None else task.status, is_known)
+            _new(SubmittedTask, (task_id, None if task is None else task.status, is_known))
             for task_id, task, is_known in results
         ]
     return _new(Submitted, (tuple(replies),))

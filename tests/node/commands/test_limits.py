@@ -7,7 +7,6 @@ import pytest
 
 from quorate.node.commands.limits import add_burst, with_rates_in_words
 from quorate.node.commands.options import named_number, rate, share
-from quorate.node.commands.submit import _chosen
 
 
 def test_a_rate_is_a_count_in_a_period() -> None:
@@ -46,12 +45,3 @@ def test_rates_are_shown_in_words() -> None:
     shown = with_rates_in_words({"rate": ten, "tenant_rate": ten | {"burst": 3}, "weight": 1})
 
     assert shown == {"rate": "10 in 60 s", "tenant_rate": "10 in 60 s, 3 at once", "weight": 1}
-
-
-def test_options_of_a_submission_are_passed_on() -> None:
-    given = {"limits": (("openai", 2), ("db", 1)), "unique": "60", "key": None}
-
-    assert _chosen(given) == {"limits": {"openai": 2, "db": 1}, "unique": 60}
-    assert _chosen({"limits": (), "unique": "waiting"}) == {"unique": "waiting"}
-    with pytest.raises(click.BadParameter, match="1h is not a number"):
-        _chosen({"unique": "1h"})

@@ -5,10 +5,28 @@ import pytest
 
 from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.commands.submit import submit
+from quorate.node.commands.task_flags import chosen_options
 
 
 def test_each_option_of_the_client_has_a_flag():
     assert {param.name for param in submit.params} >= SubmitOptions.__annotations__.keys()
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        ("--limit openai=2 --limit db", {"limits": {"openai": 2, "db": 1}}),
+        ("--unique 60", {"unique": 60}),
+        ("--unique waiting", {"unique": "waiting"}),
+        ("--delay 0", {"delay": 0}),
+    ],
+)
+def test_only_the_options_that_were_given_are_passed_on(flags, expected):
+    params = submit.make_context("submit", ["t", *flags.split()]).params
+
+    assert (
+        chosen_options({name: params[name] for name in SubmitOptions.__annotations__}) == expected
+    )
 
 
 @pytest.mark.parametrize(

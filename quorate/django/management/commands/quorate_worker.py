@@ -21,8 +21,15 @@ from quorate.node.worker.process_exit import end_process
 # The options of `quorate worker` that apply to Django's tasks. The cluster's URL is not among them,
 # because it comes from Django's settings.
 NAMES = (
-    *("slots", "lease_ahead", "queues", "tags", "name", "code_version"),
-    *("drain_seconds", "restart_when_blocked", "log_level"),
+    "slots",
+    "lease_ahead",
+    "queues",
+    "tags",
+    "name",
+    "code_version",
+    "drain_seconds",
+    "restart_when_blocked",
+    "log_level",
 )
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."
 
