@@ -130,4 +130,6 @@ class PlanSchedules(Command[Noted]):
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
-        return {"plans": [summarized(plan._asdict()) for plan in self.plans]}
+        # The API was released with the name `moments`.
+        names = ["moments" if name == "occurrences" else name for name in Plan._fields]
+        return {"plans": [summarized(dict(zip(names, plan, strict=True))) for plan in self.plans]}

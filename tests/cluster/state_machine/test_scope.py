@@ -1,0 +1,86 @@
+"""What commands and queries say that they touch. `tests/gateway/access` tests the checks."""
+
+from dataclasses import replace
+
+import pytest
+
+from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
+from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
+from quorate.cluster.state_machine.schedules.queries import GetSchedule
+from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, Register
+from quorate.cluster.state_machine.scheduling.queries import GetWorker
+from quorate.cluster.state_machine.scope import (
+    AddsTasks,
+    AllQueues,
+    ChoosesName,
+    UsesQueue,
+    UsesRecord,
+    UsesTask,
+    UsesWorker,
+)
+from quorate.cluster.state_machine.searches.failures import ListFailures
+from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListTasks
+from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Submit
+
+TASK = NewTask.of("a", "t", b"", "json")
+IN_SHOP = TaskFilter(queue="shop")
+
+
+def scope_of(request):
+    return (COMMANDS | QUERIES)[type(request)].scope(request)
+
+
+@pytest.mark.parametrize(
+    ("asked", "items"),
+    [
+        (RaiseVersion(2), [AllQueues()]),
+        (PauseQueue("shop"), [UsesQueue("shop")]),
+        (Cancel("a"), [UsesTask("a")]),
+        (Drain("w"), [UsesWorker("w")]),
+        (Submit((TASK,)), [AddsTasks((TASK,))]),
+        (CompleteBatch((("a", 1, b""), ("b", 2, b""))), [UsesTask("a"), UsesTask("b")]),
+        (
+            ActOnTasks("id", OperationKind.CANCEL, IN_SHOP),
+            [UsesQueue("shop"), ChoosesName(GetOperation("id"), "id", Refusal.OPERATION_CONFLICT)],
+        ),
+        (GetTask("a"), []),
+        (ListTasks(), []),
+        (ListTasks(IN_SHOP), [UsesQueue("shop")]),
+        (ListFailures(), [UsesQueue(None)]),
+        (CountTasks(OperationKind.CANCEL, IN_SHOP), [UsesQueue("shop")]),
+    ],
+)
+def test_a_request_says_what_it_touches(asked, items):
+    # Named tuples of different types can be equal.
+    assert repr(list(scope_of(asked))) == repr(items)
+
+
+def test_a_new_worker_uses_its_queues_and_chooses_its_id():
+    *queues, name = scope_of(Register("w", "w", ("shop", "mail"), (), (), 1, "n1"))
+
+    assert [each.queue for each in queues] == ["shop", "mail"]
+    assert name == ChoosesName(GetWorker("w"), "w", Refusal.ID_CONFLICT)
+
+
+def test_a_hidden_schedule_gets_the_reply_of_an_unknown_one(driver):
+    command = DeleteSchedule("s")
+
+    assert scope_of(command) == (UsesRecord(GetSchedule("s"), driver.do(command)),)
+
+
+def test_the_queue_of_a_schedule_can_be_written_into_its_command():
+    command = PutSchedule("s", Definition(Timing(every_ms=1), b"", TASK.spec))
+    in_shop = TASK.spec._replace(queue="shop")
+
+    later, name = scope_of(command)
+
+    definition = command.definition._replace(spec=in_shop)
+    assert later.with_spec(in_shop) == replace(command, definition=definition)
+    assert name == ChoosesName(GetSchedule("s"), "s", Refusal.ID_CONFLICT)
