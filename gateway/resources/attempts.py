@@ -7,7 +7,6 @@ from itertools import accumulate
 from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
 
 import msgpack
-from msgspec import Struct
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
 from quorate.cluster.results import Committed
@@ -114,12 +113,8 @@ RESULTS = Field(
 COMPLETIONS = Shape("Completions", RESULTS)
 
 
-class _Value(Struct):
-    """A result or a progress report, encoded in the format of its request."""
-
-    lease_token: int
-    payload: bytes
-    content_type: str
+# A lease token, a result or progress report in the format of its request, and that format.
+_Value = tuple[int, bytes, str]
 
 
 class _Failure(NamedTuple):
@@ -135,13 +130,13 @@ class _Failure(NamedTuple):
 def _result_of(body: Body) -> _Value:
     members = COMPLETION.parse(body.value)
     written = bounded(encode(members.get(RESULT, None), body.written_in), "result")
-    return _Value(members[LEASE_TOKEN], written, str(body.written_in))
+    return members[LEASE_TOKEN], written, str(body.written_in)
 
 
 def _progress_of(body: Body) -> _Value:
     members = REPORT.parse(body.value)
     written = bounded(encode(members[PROGRESS], body.written_in), "progress")
-    return _Value(members[LEASE_TOKEN], written, str(body.written_in))
+    return members[LEASE_TOKEN], written, str(body.written_in)
 
 
 def _failure_of(body: Body) -> _Failure:
@@ -184,8 +179,7 @@ class CompletionsResponse(TypedDict):
 )
 async def complete(call: Call, task_id: str, result: _Value) -> Reply[SettledResponse]:
     """Complete a task with its result."""
-    command = Complete(task_id, result.lease_token, result.payload, result.content_type)
-    committed = await call.service.propose(command)
+    committed = await call.service.propose(Complete(task_id, *result))
     reply = _settled(committed)
     if committed.reply.is_duplicate:
         view = await task_after(call, committed.index, task_id)
@@ -249,8 +243,7 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[SettledRespo
 )
 async def progress(call: Call, task_id: str, report: _Value) -> Reply[SettledResponse]:
     """Report the progress of a running task."""
-    command = Report(task_id, report.lease_token, report.payload, report.content_type)
-    return _settled(await call.service.propose(command))
+    return _settled(await call.service.propose(Report(task_id, *report)))
 
 
 def _settled(committed: Committed[Accepted]) -> Reply[SettledResponse]:

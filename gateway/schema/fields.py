@@ -138,7 +138,8 @@ class Shape:
             Problem: 422, with every error.
         """
         members = self.read(value)
-        members.close()
+        if members.errors:
+            members.close()
         return members
 
     def nested(self) -> Check[Members]:

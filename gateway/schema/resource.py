@@ -22,7 +22,7 @@ from quorate.gateway.access.roles import Roles
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Invalid, Schema
 from quorate.gateway.schema.fields import Members, Shape
-from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.schema.problems import PROBLEM_TYPES, FieldError, Problem, invalid
 from quorate.gateway.schema.queries import IGNORED_QUERY, NO_QUERY, QueryParser
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.schema.retry_safety import RetrySafety
@@ -146,6 +146,8 @@ class Route:
             raise TypeError(f"the parameters of {self.name} do not match {self.method} {self.path}")
         if get_origin(hints["return"]) is not Reply:
             raise TypeError(f"{self.name} must return Reply[the type of its response]")
+        if unknown := set(self.problems) - PROBLEM_TYPES.keys():
+            raise TypeError(f"{self.name} lists problems that do not exist: {sorted(unknown)}")
 
     @cached_property
     def path_names(self) -> tuple[str, ...]:
@@ -185,7 +187,7 @@ class Route:
                 parsed = await call.parse(body)
                 if passes_body:
                     arguments += (parsed,)
-            if first_version:
+            if first_version and call.service.rules < first_version:
                 await call.service.check_rules(first_version, feature)
             return await function(call, *arguments)
 

@@ -71,3 +71,12 @@ def test_roles_scope_and_retry_safety_have_no_default(omitted):
 def test_a_handler_that_does_not_fit_its_route_is_refused(key, path, handler, message):
     with pytest.raises(TypeError, match=message):
         Resource("/notes", key=key).route("DELETE", path, **DECISIONS)(handler)
+
+
+def test_a_problem_code_that_does_not_exist_is_refused():
+    declare = Resource("/notes", key=PATH_NAME).route(
+        "DELETE", "/{name}", problems=["no_such_code"], **DECISIONS
+    )
+
+    with pytest.raises(TypeError, match="no_such_code"):
+        declare(delete_note)
