@@ -321,7 +321,9 @@ def given(task: StoredOptions) -> dict[str, object]:
     return {
         option.name: option.show(value)
         for option, value in values
-        if (not spec.left_out & option.bit if option.bit else value != option.unset)
+        # A record from before an option existed has no bit to say that the option was omitted.
+        if value is not None
+        and (not spec.left_out & option.bit if option.bit else value != option.unset)
     }
 
 

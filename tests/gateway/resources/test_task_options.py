@@ -84,6 +84,12 @@ def test_omitted_options_do_not_count_as_given():
     assert given(new_task(queue="default", meta={})) == {"queue": "default", "meta": {}}
 
 
+def test_an_option_without_a_value_does_not_count_as_given_even_if_its_bit_is_missing():
+    task = new_task()
+
+    assert "timeout" not in given(task._replace(spec=task.spec._replace(left_out=0)))
+
+
 def test_an_option_is_null_without_the_option_that_it_needs():
     assert returned(new_task())["key_on_failure"] is None
     assert returned(new_task(key="a"))["key_on_failure"] == "continue"
