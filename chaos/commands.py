@@ -13,9 +13,9 @@ from pathlib import Path
 import click
 
 from quorate.chaos.experiments import SHEETS, Sheet
-from quorate.chaos.lab.cluster import Told
+from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.healing import heal, run_to_the_end
-from quorate.chaos.lab.runner import LOCAL, TARGETS, Outcome, Place, run
+from quorate.chaos.lab.runner import LOCAL, TARGETS, ClusterSite, Outcome, run
 from quorate.chaos.lab.undo_journal import all_journals
 from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
@@ -66,8 +66,8 @@ target_option = click.option(
 )  # fmt: skip
 
 port_option = click.option(
-    "--http-port", type=click.IntRange(1, PORT_MAX), default=Place().http_port, show_default=True,
-    help="First HTTP port of the nodes; ports in use are skipped.",
+    "--http-port", type=click.IntRange(1, PORT_MAX), default=ClusterSite().http_port,
+    show_default=True, help="First HTTP port of the nodes; ports in use are skipped.",
 )  # fmt: skip
 
 
@@ -122,7 +122,7 @@ def run_experiment(
                 narrate,
                 is_broken=is_broken,
                 is_paced=is_paced,
-                place=Place.of(target, http_port),
+                place=ClusterSite.of(target, http_port),
             )
         )
     except (QuorateError, TimeoutError) as error:
@@ -140,7 +140,7 @@ def run_experiment(
     return int(outcome.status)
 
 
-def _narrate(told: Told, *, as_json: bool) -> None:
+def _narrate(told: OutputLine, *, as_json: bool) -> None:
     if as_json:
         echo(json.dumps(told._asdict()))
     elif not told.is_detail:  # Lines marked as details appear only in the report.

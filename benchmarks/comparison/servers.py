@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from comparison.processes import HOST, Processes
 
-from quorate.node.local.ports import Place, reserve_places
+from quorate.node.local.ports import NodePorts, reserve_places
 
 NODES = 3
 FIRST_PORT = 17_000
@@ -146,7 +146,7 @@ def _check_rabbitmq(processes: Processes, names: list[str]) -> None:
     )
 
 
-def _reserve(processes: Processes, count: int) -> dict[str, Place]:
+def _reserve(processes: Processes, count: int) -> dict[str, NodePorts]:
     return reserve_places(count, http_port=FIRST_PORT, raft_port=FIRST_PORT, until=processes)
 
 

@@ -35,7 +35,7 @@ SESSIONS_SECONDS = 0.5  # How often the workers' session ids are read.
 PAGE_SECONDS = 5.0  # Timeout for a GET request that a node answers from its own state.
 
 
-class Told(NamedTuple):
+class OutputLine(NamedTuple):
     """One line of a run's output, with its time in seconds since the run began."""
 
     at: float
@@ -56,11 +56,11 @@ class TestCluster:
     """A running cluster and everything that was recorded about it. Use it as a context manager."""
 
     target: Target
-    narrate: Callable[[Told], None] = lambda _told: None
+    narrate: Callable[[OutputLine], None] = lambda _told: None
     seed: int = 0
     setting: Setting = USUAL  # The parameters that `target` was created with.
     recorder: Recorder = field(init=False)
-    story: list[Told] = field(default_factory=list)
+    story: list[OutputLine] = field(default_factory=list)
     expectations: list[Expectation] = field(default_factory=list)
     faults: list[Fault] = field(default_factory=list)
     begun_anew: list[tuple[str, float]] = field(default_factory=list)  # See `Evidence`.
@@ -112,7 +112,7 @@ class TestCluster:
 
     def say(self, text: str, *, is_detail: bool = False) -> None:
         """Add a line to the output that the user reads."""
-        told = Told(self.now(), text, is_detail)
+        told = OutputLine(self.now(), text, is_detail)
         self.story.append(told)
         self.narrate(told)
 

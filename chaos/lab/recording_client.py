@@ -28,7 +28,7 @@ ABANDONED = "abandoned"  # The client stopped waiting.
 _CERTAINLY_NOT = frozenset({429, 503})
 
 
-class Request(NamedTuple):
+class HttpRequest(NamedTuple):
     """An HTTP request."""
 
     method: str
@@ -80,7 +80,7 @@ class RecordingClient:
         return row
 
     async def _answer(
-        self, request: Request, f: str, args: Mapping[str, Any], process: Process, url: str
+        self, request: HttpRequest, f: str, args: Mapping[str, Any], process: Process, url: str
     ) -> tuple[Type, Any, int]:
         query = dict(request.query or {})
         if request.method == "GET" and process.index and not args.get("stale"):
@@ -110,25 +110,35 @@ class RecordingClient:
         return (Type.FAIL if is_certain else unsure), body.get("code", str(status)), index
 
 
-def _submit(args: Mapping[str, Any]) -> Request:
-    return Request("POST", "/tasks", {name: args[name] for name in _SUBMITTED if name in args})
+def _submit(args: Mapping[str, Any]) -> HttpRequest:
+    return HttpRequest("POST", "/tasks", {name: args[name] for name in _SUBMITTED if name in args})
 
 
 _SUBMITTED = (
-    *("id", "type", "data", "queue", "priority", "idempotency_key", "requires", "max_attempts"),
-    *("delay", "timeout", "ttl", "retention"),
+    "id",
+    "type",
+    "data",
+    "queue",
+    "priority",
+    "idempotency_key",
+    "requires",
+    "max_attempts",
+    "delay",
+    "timeout",
+    "ttl",
+    "retention",
 )
 
 
-def _task(args: Mapping[str, Any]) -> Request:
+def _task(args: Mapping[str, Any]) -> HttpRequest:
     query = {"consistency": "stale"} if args.get("stale") else None
-    return Request("GET", _path(args), query=query)
+    return HttpRequest("GET", _path(args), query=query)
 
 
-def _outcome(verb: str, *members: str) -> Callable[[Mapping[str, Any]], Request]:
-    def request(args: Mapping[str, Any]) -> Request:
+def _outcome(verb: str, *members: str) -> Callable[[Mapping[str, Any]], HttpRequest]:
+    def request(args: Mapping[str, Any]) -> HttpRequest:
         body = {name: args[name] for name in ("lease_token", *members)}
-        return Request("POST", f"{_path(args)}/{verb}", body)
+        return HttpRequest("POST", f"{_path(args)}/{verb}", body)
 
     return request
 
@@ -137,24 +147,24 @@ def _path(args: Mapping[str, Any]) -> str:
     return f"/tasks/{quote(args['id'])}"
 
 
-_REQUESTS: Mapping[str, Callable[[Mapping[str, Any]], Request]] = {
+_REQUESTS: Mapping[str, Callable[[Mapping[str, Any]], HttpRequest]] = {
     "submit": _submit,
     "task": _task,
-    "cancel": lambda args: Request("DELETE", _path(args)),
-    "retry": lambda args: Request("POST", f"{_path(args)}/retry"),
+    "cancel": lambda args: HttpRequest("DELETE", _path(args)),
+    "retry": lambda args: HttpRequest("POST", f"{_path(args)}/retry"),
     "complete": _outcome("complete", "result"),
     "fail": _outcome("fail", "error", "retry"),
     "release": _outcome("release"),
     # Requests that workers send. `args["worker"]` is the worker's session id.
-    "register": lambda args: Request("POST", "/workers", {"queues": list(args["queues"])}),
+    "register": lambda args: HttpRequest("POST", "/workers", {"queues": list(args["queues"])}),
     "lease": lambda args: _working(args, "lease", "max", "wait", "request_id"),
     "heartbeat": lambda args: _working(args, "heartbeat", "lease_tokens"),
 }
 
 
-def _working(args: Mapping[str, Any], verb: str, *members: str) -> Request:
+def _working(args: Mapping[str, Any], verb: str, *members: str) -> HttpRequest:
     body = {name: args[name] for name in members}
-    return Request("POST", f"/workers/{quote(args['worker'])}/{verb}", body)
+    return HttpRequest("POST", f"/workers/{quote(args['worker'])}/{verb}", body)
 
 
 def _submitted(body: Mapping[str, Any], _args: Mapping[str, Any]) -> dict[str, Any]:

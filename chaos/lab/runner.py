@@ -13,7 +13,7 @@ from typing import NamedTuple
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting, Sheet
-from quorate.chaos.lab.cluster import Expectation, Told
+from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Target
@@ -27,7 +27,7 @@ _PLANTED_NODE = "quorate.chaos.lab.bug_injection"
 TARGETS = (LOCAL, DOCKER)
 
 
-class Place(NamedTuple):
+class ClusterSite(NamedTuple):
     """Where a cluster runs (local processes or Docker), and the first ports that it tries."""
 
     target: str = LOCAL
@@ -35,14 +35,14 @@ class Place(NamedTuple):
     raft_port: int = 7700  # For local processes only; containers have their own addresses.
 
     @classmethod
-    def of(cls, target: str, http_port: int) -> Place:
-        """Return a `Place` whose Raft port is as far from its default as *http_port* is."""
+    def of(cls, target: str, http_port: int) -> ClusterSite:
+        """Return a `ClusterSite` whose Raft port is as far from its default as *http_port* is."""
         usual = cls()
         return cls(target, http_port, usual.raft_port + http_port - usual.http_port)
 
 
 @contextmanager
-def hosted(setting: Setting, place: Place) -> Iterator[Target]:
+def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
     """Yield a cluster for *setting*, not yet started. Its data is deleted when the context ends.
 
     Raises:
@@ -69,7 +69,7 @@ def hosted(setting: Setting, place: Place) -> Iterator[Target]:
         )
 
 
-HERE = Place()
+HERE = ClusterSite()
 NOT_VACUOUS = "not vacuous"
 
 
@@ -79,10 +79,10 @@ class Outcome:
 
     sheet: Sheet
     setting: Setting
-    place: Place
+    place: ClusterSite
     verdicts: Mapping[str, Verdict]
     expectations: Sequence[Expectation]
-    story: Sequence[Told]
+    story: Sequence[OutputLine]
     evidence: Evidence
     logs: Mapping[str, str] = field(default_factory=dict)
     began: float = 0.0  # Unix time at which the run's clock was at 0.
@@ -103,11 +103,11 @@ class Outcome:
 
 async def run(
     sheet: Sheet,
-    narrate: Callable[[Told], None],
+    narrate: Callable[[OutputLine], None],
     *,
     is_broken: bool = False,
     is_paced: bool = False,
-    place: Place = HERE,
+    place: ClusterSite = HERE,
 ) -> Outcome:
     """Run an experiment. With *is_broken*, use the setting that makes it fail.
 
@@ -149,12 +149,12 @@ async def run(
 
 async def run_locally(
     sheet: Sheet,
-    narrate: Callable[[Told], None],
+    narrate: Callable[[OutputLine], None],
     *,
     is_broken: bool = False,
     http_port: int = HERE.http_port,
     raft_port: int = HERE.raft_port,
 ) -> Outcome:
     """Run *sheet* on local processes, on free ports from *http_port* and *raft_port* upwards."""
-    place = Place(http_port=http_port, raft_port=raft_port)
+    place = ClusterSite(http_port=http_port, raft_port=raft_port)
     return await run(sheet, narrate, is_broken=is_broken, place=place)

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Status, Verdict
-from quorate.chaos.lab.cluster import Expectation, Told
-from quorate.chaos.lab.runner import DOCKER, LOCAL, Outcome, Place
+from quorate.chaos.lab.cluster import Expectation, OutputLine
+from quorate.chaos.lab.runner import DOCKER, LOCAL, ClusterSite, Outcome
 from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.report.findings import about_tasks, about_the_rest
 from quorate.chaos.report.summary import summary
@@ -33,7 +33,7 @@ class Record:
     promises: Sequence[str] = ()  # Names of the checkers whose verdicts decide `status`.
     verdicts: Mapping[str, Verdict] = field(default_factory=dict)
     expectations: Sequence[Expectation] = ()
-    story: Sequence[Told] = ()
+    story: Sequence[OutputLine] = ()
     evidence: Evidence = field(default_factory=Evidence)
     logs: Mapping[str, str] = field(default_factory=dict)  # The output of each process.
     began: float = 0.0  # Unix time at which the run's clock was 0.
@@ -127,7 +127,7 @@ def _reason(outcome: Outcome, *, is_broken: bool) -> str:
     return outcome.sheet.reason if outcome.status is Status.HELD else ""
 
 
-def _ran_on(setting: Setting, place: Place) -> str:
+def _ran_on(setting: Setting, place: ClusterSite) -> str:
     where = "in Docker containers" if place.target == DOCKER else "as processes on one host"
     told = f"{_counted(setting.nodes, 'node')} and {_counted(setting.workers, 'worker')}, {where}"
     if setting.pace != USUAL.pace:

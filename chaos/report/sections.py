@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.checkers.verdicts import Status, Verdict
-from quorate.chaos.lab.cluster import Told
+from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.history import Row
 from quorate.chaos.report import log_lines
 from quorate.chaos.report.availability import WORDS, by_outcome, strip
@@ -59,7 +59,7 @@ def timeline(record: Record) -> Html:
     return section("timeline", "Events", story, whole)
 
 
-def _story(lines: Sequence[Told]) -> Html:
+def _story(lines: Sequence[OutputLine]) -> Html:
     return tag(
         "ol",
         *(

@@ -12,7 +12,7 @@ from typing import Any
 from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.lab.history import FOREVER, Row, Type
-from quorate.chaos.simulation.history import Attempt, Kind, Outcome
+from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
@@ -93,7 +93,7 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
     elif isinstance(asked, GetTask):
         status = None if value is None else str(value.status)
         seen = {"status": status, "result": _DONE if status == "completed" else None}
-        yield row("task", {"id": asked.task_id, "stale": attempt.kind is Kind.STALE}, seen)
+        yield row("task", {"id": asked.task_id, "stale": attempt.kind is RequestKind.STALE}, seen)
 
 
 def _submitted(task: NewTask, visible: tuple[str, ...] | None) -> dict[str, Any]:

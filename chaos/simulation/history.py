@@ -20,7 +20,7 @@ class Outcome(StrEnum):
     INFO = "info"
 
 
-class Kind(StrEnum):
+class RequestKind(StrEnum):
     """The kind of request."""
 
     WRITE = "write"
@@ -33,7 +33,7 @@ class Attempt:
     """One request to one node."""
 
     process: str
-    kind: Kind
+    kind: RequestKind
     node: str
     asked: Any  # The command or the query.
     # Identifies a write in the log, if its command has a field for the tag. Empty for a read.
@@ -53,7 +53,7 @@ class History:
 
     attempts: list[Attempt] = field(default_factory=list)
 
-    def count(self, outcome: Outcome, *kinds: Kind) -> int:
+    def count(self, outcome: Outcome, *kinds: RequestKind) -> int:
         """Count the attempts with *outcome*. If *kinds* are given, count only such requests."""
         return sum(
             each.outcome is outcome and (not kinds or each.kind in kinds) for each in self.attempts

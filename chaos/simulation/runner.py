@@ -28,7 +28,7 @@ from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.evidence import evidence_of
-from quorate.chaos.simulation.history import History, Kind, Outcome
+from quorate.chaos.simulation.history import History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -275,7 +275,7 @@ class Simulation:
 
     def _report(self) -> Report:
         judge = self.judge
-        acknowledged = self.history.count(Outcome.OK, Kind.WRITE)
+        acknowledged = self.history.count(Outcome.OK, RequestKind.WRITE)
         if judge.violations:
             verdict = Verdict.BROKEN
         elif acknowledged < ACKNOWLEDGED_MIN:

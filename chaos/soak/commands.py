@@ -11,9 +11,9 @@ import click
 from quorate.chaos import commands
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.commands import port_option, refuse, target_option
-from quorate.chaos.lab.cluster import Told
+from quorate.chaos.lab.cluster import OutputLine
 from quorate.chaos.lab.healing import run_to_the_end
-from quorate.chaos.lab.runner import Place
+from quorate.chaos.lab.runner import ClusterSite
 from quorate.chaos.report import Record
 from quorate.chaos.report.record import of_soak
 from quorate.chaos.soak.artifacts import keep
@@ -55,7 +55,7 @@ def soak_command(
     seed = secrets.randbelow(SEEDS) if seed is None else seed
     file = commands.place_for(report, usual=f"quorate-chaos-soak-{seed}.html")
 
-    def narrate(told: Told) -> None:
+    def narrate(told: OutputLine) -> None:
         if not (as_json or told.is_detail):
             echo(f"{told.at:+8.2f} s  {told.text}")
 
@@ -63,7 +63,7 @@ def soak_command(
         for planned in draw(seed, minutes * 60):
             echo(planned)
     try:
-        place = Place.of(target, http_port)
+        place = ClusterSite.of(target, http_port)
         soaked = run_to_the_end(soak(narrate, seconds=minutes * 60, seed=seed, place=place))
     except (QuorateError, TimeoutError) as error:
         return refuse(error)

@@ -27,9 +27,9 @@ from quorate.chaos.checkers import CHECKERS, Evidence, check
 from quorate.chaos.checkers.accounting import FINAL, account
 from quorate.chaos.checkers.verdicts import Status, Verdict, worst
 from quorate.chaos.experiments import Setting
-from quorate.chaos.lab.cluster import Expectation, Told
+from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
-from quorate.chaos.lab.runner import Place, hosted
+from quorate.chaos.lab.runner import ClusterSite, hosted
 from quorate.chaos.soak.clients import Client
 from quorate.chaos.soak.effective_faults import toothless, without_toothless
 from quorate.chaos.soak.injector import Injector
@@ -49,7 +49,7 @@ DRAIN_SECONDS = 120.0
 LOOK_SECONDS = 0.5
 TRACEBACK = "Traceback (most recent call last)"
 FINISHED = "the soak runs to its end"
-HERE = Place()
+HERE = ClusterSite()
 SETTING = Setting(workers=3)
 
 
@@ -59,13 +59,13 @@ class Soaked:
 
     seed: int
     seconds: float
-    place: Place
+    place: ClusterSite
     setting: Setting
     schedule: Sequence[Planned]
     left_out: Mapping[str, str]  # Kinds of faults that could not be injected, and why.
     verdicts: Mapping[str, Verdict]
     expectations: Sequence[Expectation]
-    story: Sequence[Told]
+    story: Sequence[OutputLine]
     evidence: Evidence
     logs: Mapping[str, str] = field(default_factory=dict)
     began: float = 0.0  # Unix time at which the run's clock was 0.
@@ -154,11 +154,11 @@ async def _are_any_waiting(reader: Reader) -> bool:
 
 
 async def soak(
-    narrate: Callable[[Told], None],
+    narrate: Callable[[OutputLine], None],
     *,
     seconds: float,
     seed: int,
-    place: Place = HERE,
+    place: ClusterSite = HERE,
     setting: Setting = SETTING,
 ) -> Soaked:
     """Start a cluster configured by *setting*, inject faults for *seconds*, and check the history.

@@ -32,7 +32,7 @@ class Role(StrEnum):
     EVERYONE = "everyone"
 
 
-class Kind(NamedTuple):
+class FaultKind(NamedTuple):
     """A kind of fault: what it affects, which processes it may hit, and how long it may last."""
 
     name: str
@@ -47,26 +47,26 @@ _ONE = (Role.LEADER, Role.FOLLOWER)
 # The durations are chosen so that a network cut drops at least one ping, and a frozen worker
 # sometimes loses its lease.
 KINDS = (
-    Kind("node killed", Scope.NODES, _ONE, 0.5, 6.0),
-    Kind("node frozen", Scope.NODES, _ONE, 0.5, 6.0),
-    Kind("node restarted", Scope.NODES, _ONE, 0.0, 0.0),
-    Kind("cut off", Scope.LINKS, _ONE, 1.5, 8.0),
-    Kind("deaf", Scope.LINKS, _ONE, 1.5, 8.0),
-    Kind("mute", Scope.LINKS, _ONE, 1.5, 8.0),
-    Kind("pair cut", Scope.LINKS, _ONE, 1.5, 8.0),
-    Kind("ring of majorities", Scope.LINKS, (Role.EVERYONE,), 1.5, 8.0),
-    Kind("links reset", Scope.LINKS, _ONE, 1.5, 6.0),
-    Kind("links slow", Scope.LINKS, _ONE, 2.0, 8.0),
-    Kind("links throttled", Scope.LINKS, _ONE, 2.0, 8.0),
-    Kind("links lossy", Scope.LINKS, _ONE, 3.0, 10.0),
-    Kind("unplugged", Scope.LINKS, _ONE, 1.5, 8.0),
-    Kind("flapping", Scope.LINKS, _ONE, 4.0, 10.0),
-    Kind("worker killed", Scope.WORKERS, (Role.WORKER,), 0.5, 6.0),
-    Kind("worker frozen", Scope.WORKERS, (Role.WORKER,), 1.0, 8.0),
-    Kind("worker restarted", Scope.WORKERS, (Role.WORKER,), 0.0, 0.0),
-    Kind("majority killed", Scope.ALL, (Role.MAJORITY,), 1.0, 5.0),
-    Kind("majority frozen", Scope.ALL, (Role.MAJORITY,), 1.0, 5.0),
-    Kind("all killed", Scope.ALL, (Role.EVERYONE,), 0.5, 3.0),
+    FaultKind("node killed", Scope.NODES, _ONE, 0.5, 6.0),
+    FaultKind("node frozen", Scope.NODES, _ONE, 0.5, 6.0),
+    FaultKind("node restarted", Scope.NODES, _ONE, 0.0, 0.0),
+    FaultKind("cut off", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("deaf", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("mute", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("pair cut", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("ring of majorities", Scope.LINKS, (Role.EVERYONE,), 1.5, 8.0),
+    FaultKind("links reset", Scope.LINKS, _ONE, 1.5, 6.0),
+    FaultKind("links slow", Scope.LINKS, _ONE, 2.0, 8.0),
+    FaultKind("links throttled", Scope.LINKS, _ONE, 2.0, 8.0),
+    FaultKind("links lossy", Scope.LINKS, _ONE, 3.0, 10.0),
+    FaultKind("unplugged", Scope.LINKS, _ONE, 1.5, 8.0),
+    FaultKind("flapping", Scope.LINKS, _ONE, 4.0, 10.0),
+    FaultKind("worker killed", Scope.WORKERS, (Role.WORKER,), 0.5, 6.0),
+    FaultKind("worker frozen", Scope.WORKERS, (Role.WORKER,), 1.0, 8.0),
+    FaultKind("worker restarted", Scope.WORKERS, (Role.WORKER,), 0.0, 0.0),
+    FaultKind("majority killed", Scope.ALL, (Role.MAJORITY,), 1.0, 5.0),
+    FaultKind("majority frozen", Scope.ALL, (Role.MAJORITY,), 1.0, 5.0),
+    FaultKind("all killed", Scope.ALL, (Role.EVERYONE,), 0.5, 3.0),
 )
 
 SCOPES = {kind.name: kind.scope for kind in KINDS}
@@ -90,7 +90,7 @@ class Planned(NamedTuple):
         return f"{self.at:+8.2f} s  {self.kind} ({self.role}) for {self.seconds:.2f} s"
 
 
-def draw(seed: int, seconds: float, kinds: Sequence[Kind] = KINDS) -> list[Planned]:
+def draw(seed: int, seconds: float, kinds: Sequence[FaultKind] = KINDS) -> list[Planned]:
     """Choose the faults for a soak that lasts *seconds*, and return them ordered by start time.
 
     All faults end before the soak does.
@@ -113,7 +113,7 @@ def draw(seed: int, seconds: float, kinds: Sequence[Kind] = KINDS) -> list[Plann
 
 
 def _episode(
-    rng: random.Random, scopes: dict[Scope, Iterator[Kind]], begin: float
+    rng: random.Random, scopes: dict[Scope, Iterator[FaultKind]], begin: float
 ) -> list[Planned]:
     """Choose the faults of one episode.
 
@@ -130,13 +130,13 @@ def _episode(
     return sorted(faults)
 
 
-def _fault(rng: random.Random, kind: Kind, at: float) -> Planned:
+def _fault(rng: random.Random, kind: FaultKind, at: float) -> Planned:
     seconds = rng.uniform(kind.seconds_min, kind.seconds_max)
     role = rng.choice(kind.roles)
     return Planned(round(at, 2), round(seconds, 2), kind.name, role, round(rng.random(), 3))
 
 
-def _shuffled(rng: random.Random, kinds: list[Kind]) -> Iterator[Kind]:
+def _shuffled(rng: random.Random, kinds: list[FaultKind]) -> Iterator[FaultKind]:
     """Yield *kinds* in one shuffled round after another, so that no kind is missed by chance."""
     while True:
         rng.shuffle(kinds)

@@ -20,7 +20,12 @@ from quorate.chaos.lab import disk_corruption, undo_journal
 from quorate.chaos.lab.tcp_proxy import BOTH, Direction, Fault, Relay
 from quorate.chaos.lab.undo_journal import Identity, Journal, Left
 from quorate.chaos.targets.target import WELL, Condition, Impairing, Kind, NetworkLink, Unsupported
-from quorate.node.local.cluster import STOP_TIMEOUT_SECONDS, Listener, LocalCluster, LocalSettings
+from quorate.node.local.cluster import (
+    STOP_TIMEOUT_SECONDS,
+    LocalCluster,
+    LocalSettings,
+    OutputListener,
+)
 
 SCRATCH = "quorate-"  # Prefix of our temporary data directories.
 LOG_BYTES_MAX = 4 * 1024 * 1024  # How much to read from the log of one process.
@@ -32,7 +37,7 @@ class LocalTarget(Impairing):
 
     name = "local"
 
-    def __init__(self, settings: LocalSettings, listener: Listener | None = None) -> None:
+    def __init__(self, settings: LocalSettings, listener: OutputListener | None = None) -> None:
         self.cluster = LocalCluster(settings, listener)
         # The key is (node that connects, node that accepts).
         self._relays: dict[NetworkLink, Relay] = {}

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 
 from quorate.cluster.raft.disk_records import NOWHERE, DiskRecord, Held, Position
 from quorate.cluster.raft.interfaces import EngineSettings
-from quorate.cluster.raft.voters import Electorate
+from quorate.cluster.raft.voters import MemberTracking
 
 logger = logging.getLogger(__name__)
 
@@ -27,13 +27,13 @@ SKIPPED_TERMS = 100
 _UNKNOWN: Position = (sys.maxsize, 0)  # No log is this new.
 
 
-class Recognizer(Electorate):
+class DiskComparison(MemberTracking):
     """The part of the engine that compares this node's disk with what other members know of it."""
 
     def __init__(self, settings: EngineSettings) -> None:
         self.memory = settings.memory
         self._led_term = 0  # The newest term in which this node was the leader.
-        self._is_older_copy = settings.memory.is_in_doubt
+        self._is_older_copy = settings.memory.is_unverified
         self._ends: dict[str, Position] = {}  # The end of each peer's log, as last reported.
         self._unable: set[str] = set()  # Peers whose version of Quorate sends no reports.
         super().__init__(settings)
@@ -56,12 +56,12 @@ class Recognizer(Electorate):
     @property
     def owed(self) -> Position:
         """The newest position at which this disk's log may have ended before it was restored."""
-        return _UNKNOWN if self.memory.is_in_doubt else self.memory.owed
+        return _UNKNOWN if self.memory.is_unverified else self.memory.owed
 
     @property
     def waits_for(self) -> tuple[str, ...]:
         """The members without which this node will not vote for any of the connected ones."""
-        if self.memory.is_in_doubt:
+        if self.memory.is_unverified:
             return self._unheard()
         if not self.is_behind_itself:
             return ()
@@ -109,7 +109,7 @@ class Recognizer(Electorate):
             # The leader has every committed entry on its disk before it announces the commit.
             self._note(self.leader, certain)
         durable = self._held(self.log.durable_index, self.term) or Held()
-        self._end_doubt()  # The missing member may have been removed.
+        self._verify_if_all_heard()  # The missing member may have been removed.
         if NOWHERE < self.owed <= durable.position:
             logger.info("this node has recovered the log entries that its disk had lost")
             self.memory.owe(NOWHERE)
@@ -151,18 +151,18 @@ class Recognizer(Electorate):
                 self._compare(teller, record)
             else:
                 self.memory.merge(record)
-        if self.memory.is_in_doubt and is_news:
+        if self.memory.is_unverified and is_news:
             # It is unknown how many entries this disk has lost, so assume that its log was as new
             # as the newest log that any peer has reported.
             self.memory.owe(max(self.memory.owed, *self._ends.values()))
         self._check_commit(teller, committed)
-        self._end_doubt()
+        self._verify_if_all_heard()
         self._give_up_lost_entries()
 
     def cannot_tell(self, peer: str) -> None:
         """Stop waiting for a report from *peer*, whose version of Quorate sends none."""
         self._unable.add(peer)
-        self._end_doubt()
+        self._verify_if_all_heard()
 
     def continue_without(self, peer: str) -> None:
         """On an operator's order, treat *peer* as if it had reported an empty log."""
@@ -172,7 +172,7 @@ class Recognizer(Electorate):
         self._ends[peer] = NOWHERE
         if self.leader is None:
             self.skip_terms()
-        self._end_doubt()
+        self._verify_if_all_heard()
         self._give_up_lost_entries()
 
     def skip_terms(self) -> None:
@@ -183,10 +183,10 @@ class Recognizer(Electorate):
         """
         self.step_down(self.term + SKIPPED_TERMS)
 
-    def _end_doubt(self) -> None:
-        if self.memory.is_in_doubt and not self._unheard():
+    def _verify_if_all_heard(self) -> None:
+        if self.memory.is_unverified and not self._unheard():
             logger.info("this node no longer waits for reports about its disk")
-            self.memory.doubt(is_in_doubt=False)
+            self.memory.mark(is_unverified=False)
 
     def _compare(self, teller: str, record: DiskRecord) -> None:
         """Compare this disk with *record*, which is what the peer *teller* knows about it."""
@@ -207,8 +207,8 @@ class Recognizer(Electorate):
                 teller,
             )
             self._is_older_copy = True
-            self.memory.doubt(is_in_doubt=True)
-        if self.memory.is_in_doubt:
+            self.memory.mark(is_unverified=True)
+        if self.memory.is_unverified:
             self.memory.owe(max(record.held.position, self.memory.owed))
         self.withhold_vote(record.term)
 
@@ -228,7 +228,7 @@ class Recognizer(Electorate):
 
     def _give_up_lost_entries(self) -> None:
         """Stop waiting for lost entries if every other member has reported and none has them."""
-        if self.is_behind_itself and not self.memory.is_in_doubt and not self._holders():
+        if self.is_behind_itself and not self.memory.is_unverified and not self._holders():
             term, index = self.memory.owed
             logger.error(
                 "ACKNOWLEDGED TASKS MAY BE LOST: no member has entry %d of term %d, which this "

@@ -186,7 +186,7 @@ class DiskExchange:
     def _give_up(self) -> None:
         if not self._awaited:
             return
-        if not self._engine.memory.is_in_doubt:
+        if not self._engine.memory.is_unverified:
             logger.info(
                 "starting without a report from %s: if this node's disk was restored from an "
                 "older copy, that may go undetected",

@@ -88,7 +88,7 @@ class Memory:
         # If this disk has lost entries, the position at which its log once ended.
         self.owed: Position = NOWHERE
         # Whether this disk is known to be an older copy, and some member has not reported since.
-        self.is_in_doubt = False
+        self.is_unverified = False
         self.committed = Held()  # The newest entry that is known to be committed.
         self.is_changed = False  # Whether anything has changed since the last `pack`.
         self._records: dict[str, DiskRecord] = {}
@@ -121,9 +121,9 @@ class Memory:
             self.owed = position
             self.is_changed = True
 
-    def doubt(self, *, is_in_doubt: bool) -> None:
+    def mark(self, *, is_unverified: bool) -> None:
         """Record whether it is still unknown how much this disk has lost."""
-        self.is_in_doubt = is_in_doubt
+        self.is_unverified = is_unverified
         self.is_changed = True
 
     def forget_committed(self) -> None:
@@ -158,7 +158,7 @@ class Memory:
         """Return the content of the file."""
         self.is_changed = False
         own = [self.incarnation, self.start, self.tokens, self.owed, self.committed]
-        if self.is_in_doubt:
+        if self.is_unverified:
             # Quorate 0.2.0 rejects a file with this field, and so also treats the disk as a copy.
             own.append(True)
         return with_checksum(msgpack.packb([_VERSION, own, list(self._records.values())]))
@@ -180,11 +180,11 @@ class Memory:
             raise ValueError(f"unsupported version {version}")
         for record in parse_records(rows):
             self.merge(record)
-        incarnation, start, tokens, owed, committed, *doubt = own
+        incarnation, start, tokens, owed, committed, *unverified = own
         if incarnation == self.incarnation:
             self.start, self.tokens = start, tokens
             self.owed, self.committed = (owed[0], owed[1]), Held(*committed)
-            self.is_in_doubt = any(doubt)
+            self.is_unverified = any(unverified)
 
 
 def recall(storage: Storage, owner: tuple[str, str], *, start: str) -> Memory:

@@ -8,7 +8,7 @@ healthy leader (Raft dissertation, §9.6). A node that still hears from its lead
 from __future__ import annotations
 
 from quorate.cluster.crash_points import reach
-from quorate.cluster.raft.disk_copies import Recognizer
+from quorate.cluster.raft.disk_copies import DiskComparison
 from quorate.cluster.raft.disk_records import Position
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 
@@ -16,7 +16,7 @@ from quorate.cluster.raft.interfaces import EngineSettings, Message
 _TURN_SECONDS = 0.03
 
 
-class Elector(Recognizer):
+class Elector(DiskComparison):
     """The part of the engine that holds elections."""
 
     def __init__(self, settings: EngineSettings) -> None:

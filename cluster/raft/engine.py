@@ -5,13 +5,13 @@ It uses no sockets, files or timers. Messages enter through `receive` and leave 
 is stored, the driver sends it only after that data is on disk. The engine consists of seven
 classes, each derived from the previous one:
 
-    Stock       pysyncobj's state under plain names             pysyncobj_adapter.py
-    Electorate  who may vote, and where each member's log ends  voters.py
-    Recognizer  whether this node's disk is an older copy       disk_copies.py
-    Elector     elections                                       elections.py
-    Follower    what a follower accepts from its leader         follower.py
-    Replicator  what a leader sends, and the acknowledgements   log_replication.py
-    Engine      dispatches messages and applies entries         this file
+    SyncObjAdapter  pysyncobj's state under plain names             pysyncobj_adapter.py
+    MemberTracking  who may vote, and where each member's log ends  voters.py
+    DiskComparison  whether this node's disk is an older copy       disk_copies.py
+    Elector         elections                                       elections.py
+    Follower        what a follower accepts from its leader         follower.py
+    Replicator      what a leader sends, and the acknowledgements   log_replication.py
+    Engine          dispatches messages and applies entries         this file
 
 pysyncobj by itself loses acknowledged writes. `docs/raft.md` lists its defects as D1 to D19. Where
 a method works around a defect, a comment gives that number.

@@ -19,7 +19,7 @@ from quorate.cluster.errors import StorageError
 from quorate.cluster.raft.follower import Follower
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Stage
-from quorate.cluster.raft.progress import Progress
+from quorate.cluster.raft.progress import PeerProgress
 
 logger = logging.getLogger(__name__)
 
@@ -144,7 +144,7 @@ class Replicator(Follower):
             else:
                 self._announce_commit(peer)
 
-    def _is_needed(self, progress: Progress) -> bool:
+    def _is_needed(self, progress: PeerProgress) -> bool:
         """Whether this follower must get new entries at once.
 
         This is true for the fastest followers, as many as the leader needs for a majority. It is
@@ -155,7 +155,7 @@ class Replicator(Follower):
             return True
         return progress in self._roster.fastest(self.configuration.votes_needed - 1)
 
-    def _replicate_to(self, peer: str, progress: Progress) -> None:
+    def _replicate_to(self, peer: str, progress: PeerProgress) -> None:
         if progress.next_index <= self.log.sendable_after:
             self._send_heartbeat(peer)
             self._hooks.needs_snapshot(peer)
@@ -164,7 +164,7 @@ class Replicator(Follower):
         entries_max = BATCH_ENTRIES if self._lacks_entries(peer, progress) else 0
         self._send_append(peer, progress, entries_max)
 
-    def _send_append(self, peer: str, progress: Progress, entries_max: int) -> None:
+    def _send_append(self, peer: str, progress: PeerProgress, entries_max: int) -> None:
         log = self.log
         try:
             entries = log.batch(progress.next_index, entries_max, BATCH_BYTES)
@@ -195,7 +195,7 @@ class Replicator(Follower):
             peer, {"type": "committed", "term": self.term, "commit_index": self.commit_index}
         )
 
-    def _lacks_entries(self, peer: str, progress: Progress) -> bool:
+    def _lacks_entries(self, peer: str, progress: PeerProgress) -> bool:
         """Whether *peer* lacks entries and flow control allows sending it some now."""
         return (
             self.log.sendable_after < progress.next_index <= self.log.last_index

@@ -12,7 +12,7 @@ from quorate.cluster.raft.membership import Configuration, Stage
 _match_index = attrgetter("match_index")
 
 
-class Progress:
+class PeerProgress:
     """The replication state of one peer. Only a leader uses the index and round fields."""
 
     __slots__ = (
@@ -82,21 +82,21 @@ class Roster:
     def __init__(self, node_id: str, make_node: Callable[[str], Any]) -> None:
         self._node_id = node_id
         self._make_node = make_node
-        self._all: dict[str, Progress] = {}
-        self._active: dict[str, Progress] = {}
+        self._all: dict[str, PeerProgress] = {}
+        self._active: dict[str, PeerProgress] = {}
         self._members: tuple[str, ...] = ()
         self.learners: set[str] = set()
         # Whether the cluster is formed and the votes of all other members count.
         self.is_complete = False
 
-    def __getitem__(self, peer: str) -> Progress:
+    def __getitem__(self, peer: str) -> PeerProgress:
         return self._all[peer]
 
-    def get(self, peer: str) -> Progress | None:
+    def get(self, peer: str) -> PeerProgress | None:
         """What is known of *peer*, or None."""
         return self._all.get(peer)
 
-    def items(self) -> ItemsView[str, Progress]:
+    def items(self) -> ItemsView[str, PeerProgress]:
         """The peers that a leader replicates to, ordered by id."""
         return self._active.items()
 
@@ -130,7 +130,7 @@ class Roster:
         self.learners.clear()
         self._active = {peer: self._all[peer] for peer in sorted(self._members)}
 
-    def connect(self, peer: str, incarnation: str, next_index: int) -> Progress:
+    def connect(self, peer: str, incarnation: str, next_index: int) -> PeerProgress:
         """Record a new connection. Entries that were lost on the old one will be resent."""
         progress = self._known(peer, next_index)
         if progress.incarnation != incarnation:
@@ -144,7 +144,7 @@ class Roster:
         progress.is_linked = True
         return progress
 
-    def unlink(self, peer: str) -> Progress | None:
+    def unlink(self, peer: str) -> PeerProgress | None:
         """Record that the connection is closed."""
         progress = self._all.get(peer)
         if progress is not None:
@@ -159,14 +159,14 @@ class Roster:
             progress.next_index = next_index
             progress.forget()
 
-    def fastest(self, count: int) -> list[Progress]:
+    def fastest(self, count: int) -> list[PeerProgress]:
         """The *count* connected members with the longest logs. In a tie, the lower id wins."""
         peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
         peers.sort(key=_match_index, reverse=True)
         return peers[:count]
 
     def reached_by(
-        self, configuration: Configuration, own: int, value: Callable[[Progress], int]
+        self, configuration: Configuration, own: int, value: Callable[[PeerProgress], int]
     ) -> int:
         """The highest value, such as a heartbeat round, that a quorum of members has reached.
 
@@ -180,7 +180,7 @@ class Roster:
         reached.sort(reverse=True)
         return reached[configuration.votes_needed - 1]
 
-    def _known(self, peer: str, next_index: int) -> Progress:
+    def _known(self, peer: str, next_index: int) -> PeerProgress:
         if peer not in self._all:
-            self._all[peer] = Progress(self._make_node(peer), next_index)
+            self._all[peer] = PeerProgress(self._make_node(peer), next_index)
         return self._all[peer]

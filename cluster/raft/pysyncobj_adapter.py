@@ -52,7 +52,7 @@ class PlainState(PrivateState):
     """pysyncobj's private state, under readable names."""
 
     clock: Callable[[], float]
-    _next_tick_at = -math.inf  # See `Stock.tick_if_needed`.
+    _next_tick_at = -math.inf  # See `SyncObjAdapter.tick_if_needed`.
     term: int = _alias("_SyncObj__raftCurrentTerm")
     commit_index: int = _alias("_SyncObj__raftCommitIndex")
     applied_index: int = _alias("_SyncObj__raftLastApplied")
@@ -208,7 +208,7 @@ class Rules(Protocol):
         """Called when this node's role is set to follower or candidate, even if it is unchanged."""
 
 
-class Stock(PlainState, SyncObj, Rules):
+class SyncObjAdapter(PlainState, SyncObj, Rules):
     """pysyncobj's consensus state, driven only by `doTick` and messages."""
 
     def __init__(self, settings: EngineSettings) -> None:
@@ -362,7 +362,7 @@ class Stock(PlainState, SyncObj, Rules):
 class _Outlet(Transport):
     """The transport for pysyncobj: passes every message to `dispatch`."""
 
-    def __init__(self, stock: Stock) -> None:
+    def __init__(self, stock: SyncObjAdapter) -> None:
         super().__init__(None, None, [])
         self._stock = stock
 

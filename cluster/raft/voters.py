@@ -12,11 +12,11 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.interfaces import EngineSettings
 from quorate.cluster.raft.membership import Configuration, Stage, unpack
 from quorate.cluster.raft.progress import Roster
-from quorate.cluster.raft.pysyncobj_adapter import Peer, Stock
+from quorate.cluster.raft.pysyncobj_adapter import Peer, SyncObjAdapter
 from quorate.cluster.raft.segments import Entry
 
 
-class Electorate(Stock):
+class MemberTracking(SyncObjAdapter):
     """The part of the engine that tracks each member's connection, disk and log position."""
 
     def __init__(self, settings: EngineSettings) -> None:

@@ -1,6 +1,6 @@
 """What only the leader does: it accepts commands, timestamps and appends them, and runs timers.
 
-Nodes send their commands to the leader in numbered batches (`Parcel` in `proposals.py`). A leader
+Nodes send their commands to the leader in numbered batches (see `proposals.py`). A leader
 accepts each batch at most once, and only in the term for which the batch was sent. It accepts none
 until it is ready to serve. If too many commands are not applied yet, the leader refuses new
 commands, submissions first (`admission.py`).
@@ -56,7 +56,7 @@ class Duty(IntEnum):
     SCHEDULES = 3
 
 
-class Handed(NamedTuple):
+class ForwardedBatch(NamedTuple):
     """A batch of commands that another node has forwarded to the leader."""
 
     peer: str
@@ -66,7 +66,7 @@ class Handed(NamedTuple):
     commands: list[bytes]
 
 
-class Leading:
+class Sequencer:
     """Accepts and appends commands while this node is the leader. Idle on a follower."""
 
     def __init__(
@@ -96,7 +96,9 @@ class Leading:
         self._appended: deque[tuple[int, int, int, float]] = deque()
         # The newest entries that this leader committed, and how many seconds each took.
         self._committed: deque[tuple[int, float]] = deque(maxlen=COMMITTED_REMEMBERED_MAX)
-        self._held: list[Handed] = []  # Batches that are deferred until this leader is ready.
+        self._held: list[
+            ForwardedBatch
+        ] = []  # Batches that are deferred until this leader is ready.
         # For each sending process, the number of the last batch accepted in `_taken_term`.
         self._taken: dict[str, int] = {}
         self._taken_term = 0
@@ -130,7 +132,7 @@ class Leading:
         self._clock_start = self._loop.time()
         self._planned_index = -1
         self._busy.clear()
-        reach("leading.begins")
+        reach("sequencer.begins")
         begin = BeginTerm(
             self._engine.node_id,
             lease_ms=self._lease_ms,
@@ -151,7 +153,7 @@ class Leading:
 
     def peer_disconnected(self, peer: str) -> None:
         """Drop the deferred batches from *peer*. The peer resends them when it reconnects."""
-        self._held = [handed for handed in self._held if handed.peer != peer]
+        self._held = [batch for batch in self._held if batch.peer != peer]
 
     def stop(self) -> None:
         """Cancel the timer."""
@@ -163,7 +165,7 @@ class Leading:
         self.backlog.add(len(commands), sum(map(len, commands)))
         self._intake.append((origin, number, commands))
 
-    def take(self, handed: Handed) -> None:
+    def take(self, batch: ForwardedBatch) -> None:
         """Accept, defer or refuse a batch of commands from another node.
 
         If this node may already have accepted the same batch, it sends no refusal. The sender then
@@ -174,26 +176,26 @@ class Leading:
                 because every node that applied it would stop.
         """
         try:
-            commands = codec.unpack_commands(handed.commands)
+            commands = codec.unpack_commands(batch.commands)
         except UnsupportedVersion as error:
-            logger.warning("refused commands from %s: %s", handed.peer, error)
-            self._refuse(handed)
+            logger.warning("refused commands from %s: %s", batch.peer, error)
+            self._refuse(batch)
             return
         engine = self._engine
-        if not engine.is_leader or engine.term != handed.term:
-            if self._is_certainly_not_taken(handed):
-                self._refuse(handed)
-        elif self._was_taken(handed):
+        if not engine.is_leader or engine.term != batch.term:
+            if self._is_certainly_not_taken(batch):
+                self._refuse(batch)
+        elif self._was_taken(batch):
             return  # Ignore a duplicate that was resent over a new connection.
         elif not engine.is_serving:
-            self._held.append(handed)
+            self._held.append(batch)
         elif self._is_too_much(commands):
-            self._refuse(handed, is_overloaded=True)
+            self._refuse(batch, is_overloaded=True)
         else:
-            if self._taken_term != handed.term:
-                self._taken_term, self._taken = handed.term, {}
-            self._taken[handed.origin] = handed.number
-            self.add(handed.origin, handed.number, handed.commands)
+            if self._taken_term != batch.term:
+                self._taken_term, self._taken = batch.term, {}
+            self._taken[batch.origin] = batch.number
+            self.add(batch.origin, batch.number, batch.commands)
             self._dispatch()
 
     def append_entries(self) -> None:
@@ -211,7 +213,7 @@ class Leading:
                 commands += len(packed)
                 count += 1
             groups, self._intake = self._intake[:count], self._intake[count:]
-            reach("leading.before_append")
+            reach("sequencer.before_append")
             index, _ = self._engine.append(codec.pack_entry(*self._stamp(), groups))
             self._appended.append((index, commands, size, self._loop.time()))
 
@@ -302,7 +304,7 @@ class Leading:
 
     def _tick(self) -> None:
         self._timer, self._planned_index = None, -1
-        reach("leading.before_tick_proposed")
+        reach("sequencer.before_tick_proposed")
         self.decide(Duty.TIMERS, Tick())
 
     def _forget(self) -> None:
@@ -311,8 +313,8 @@ class Leading:
         self._appended.clear()
         self.backlog.clear()
 
-    def _refuse(self, handed: Handed, *, is_overloaded: bool = False) -> None:
-        self._driver.tell(handed.peer, ["refuse", handed.origin, handed.number, is_overloaded])
+    def _refuse(self, batch: ForwardedBatch, *, is_overloaded: bool = False) -> None:
+        self._driver.tell(batch.peer, ["refuse", batch.origin, batch.number, is_overloaded])
 
     def _is_too_much(self, commands: Sequence[Command[Any]]) -> bool:
         is_submission = any(COMMANDS[type(each)].traffic is Traffic.SUBMISSION for each in commands)
@@ -322,24 +324,24 @@ class Leading:
             return True
         return False
 
-    def _was_taken(self, handed: Handed) -> bool:
-        newest = self._taken.get(handed.origin, 0)
-        return handed.term == self._taken_term and handed.number <= newest
+    def _was_taken(self, batch: ForwardedBatch) -> bool:
+        newest = self._taken.get(batch.origin, 0)
+        return batch.term == self._taken_term and batch.number <= newest
 
-    def _is_certainly_not_taken(self, handed: Handed) -> bool:
+    def _is_certainly_not_taken(self, batch: ForwardedBatch) -> bool:
         """Whether this node can be sure that it never accepted this batch.
 
         This node remembers accepted batches only for the last term in which it was the leader, and
         forgets them when it restarts.
         """
-        if handed.term == self._taken_term:
-            return not self._was_taken(handed)
-        return handed.term > max(self._started_term, self._taken_term)
+        if batch.term == self._taken_term:
+            return not self._was_taken(batch)
+        return batch.term > max(self._started_term, self._taken_term)
 
     def _retake_held(self) -> None:
         held, self._held = self._held, []
-        for handed in held:
-            self.take(handed)
+        for batch in held:
+            self.take(batch)
 
     def _stamp(self) -> tuple[int, int]:
         elapsed_ms = round((self._loop.time() - self._clock_start) * 1000)

@@ -13,7 +13,7 @@ from typing import Any
 from quorate.cluster.clock import FAR_OFF_MS, MajorityClock
 from quorate.cluster.raft.disk_speed import Outpaced
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.replication.leader import Duty, Leading
+from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.commands import Command, Tick
@@ -43,7 +43,7 @@ class Maintenance:
         driver: Driver,
         machine: StateMachine,
         *,
-        leading: Leading,
+        sequencer: Sequencer,
         clock: MajorityClock,
         membership_changes: MembershipChanges,
         upgrade: Upgrade,
@@ -52,7 +52,7 @@ class Maintenance:
         self._driver = driver
         self._engine = driver.engine
         self._machine = machine
-        self._leading = leading
+        self._sequencer = sequencer
         self._clock = clock
         self._membership_changes = membership_changes
         self._upgrade = upgrade
@@ -77,7 +77,7 @@ class Maintenance:
         if now < self._looks_next:
             return
         self._looks_next = now + _LOOK_SECONDS
-        self._leading.follow_clock()
+        self._sequencer.follow_clock()
         self._transfer_if_clock_is_wrong(now)
         for node, connection in self._driver.mesh.connections.items():
             self._heard[node] = max(self._heard.get(node, 0.0), connection.heard_at)
@@ -90,7 +90,7 @@ class Maintenance:
             or self._tick_if_quiet(now)
         )
         if decision is not None:
-            self._leading.decide(Duty.MAINTENANCE, decision)
+            self._sequencer.decide(Duty.MAINTENANCE, decision)
 
     def _transfer_if_clock_is_wrong(self, now: float) -> None:
         """Transfer leadership to a member with a correct clock if this host's clock is far off."""

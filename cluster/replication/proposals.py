@@ -2,7 +2,7 @@
 
 The leader may be this node. On the leader, `leader.py` processes the commands.
 
-Commands are sent in batches (`Parcel`). A batch contains the commands that a node proposes in one
+Commands are sent in batches (`SentBatch`). A batch has the commands that a node proposes in one
 iteration of its event loop, and has a number that is unique on that node. The whole batch goes into
 a single log entry, so it is committed atomically. The entry records the node and the batch number,
 so the node learns the outcome from the log and needs no answer from the leader.
@@ -29,15 +29,15 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
-from quorate.cluster.replication.leader import Handed, Leading
+from quorate.cluster.replication.leader import ForwardedBatch, Sequencer
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.connection import PeerConnection
 
-PARCEL_COMMANDS_MAX: Final = 1_000
-PARCEL_BYTES_MAX: Final = 1024 * 1024
+BATCH_COMMANDS_MAX: Final = 1_000
+BATCH_BYTES_MAX: Final = 1024 * 1024
 # How long to wait before resending refused commands, to give a new leader time to get ready.
 _REFUSED_SECONDS: Final = 0.05
 _EXPIRY_SECONDS: Final = 0.1  # Seconds between two checks for proposals that have timed out.
@@ -61,7 +61,7 @@ class Proposal:
             self.future.set_exception(error)
 
 
-class Parcel:
+class SentBatch:
     """A numbered batch of commands that was sent to the leader of *term*."""
 
     __slots__ = ("commands", "number", "proposals", "term", "traffic")
@@ -77,15 +77,17 @@ class Parcel:
 class Proposals:
     """This node's proposals whose outcome is not known yet."""
 
-    def __init__(self, driver: Driver, *, backlog: Backlog, leading: Leading, origin: str) -> None:
+    def __init__(
+        self, driver: Driver, *, backlog: Backlog, sequencer: Sequencer, origin: str
+    ) -> None:
         self.origin = origin  # Identifies this process in log entries.
         self._driver = driver
         self._engine = driver.engine
         self._backlog = backlog  # Counts each proposal from `add` until it commits or fails.
-        self._leading = leading
+        self._sequencer = sequencer
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
-        self._sent: dict[int, Parcel] = {}  # Sent batches by number, oldest first.
+        self._sent: dict[int, SentBatch] = {}  # Sent batches by number, oldest first.
         self._number = 0
         self._is_dispatching = False
         # Set while sending is paused after a refusal. Sending resumes when this timer fires.
@@ -115,7 +117,7 @@ class Proposals:
             Overloaded: the limit for this class of traffic is reached.
         """
         self._backlog.check(traffic)
-        self._leading.backlog.check(traffic)
+        self._sequencer.backlog.check(traffic)
 
     def stop(self) -> None:
         """Fail all pending proposals, and refuse new ones."""
@@ -141,9 +143,9 @@ class Proposals:
         """
         connection = self._driver.leader_connection
         if connection is not None and connection is not self._forwarded_over:
-            for parcel in self._sent.values():
-                if parcel.term == self._engine.term:
-                    self._forward(parcel, connection)
+            for batch in self._sent.values():
+                if batch.term == self._engine.term:
+                    self._forward(batch, connection)
         self._resume()
 
     def _dispatch(self) -> None:
@@ -154,31 +156,31 @@ class Proposals:
         connection = self._driver.leader_connection
         if connection is not None:
             if self._pause is None:
-                for parcel in self._take_parcels():
-                    self._forward(parcel, connection)
+                for batch in self._take_batches():
+                    self._forward(batch, connection)
         elif self._engine.is_serving:
-            for parcel in self._take_parcels():
-                self._leading.add(self.origin, parcel.number, parcel.commands)
-            self._leading.append_entries()
+            for batch in self._take_batches():
+                self._sequencer.add(self.origin, batch.number, batch.commands)
+            self._sequencer.append_entries()
             self._driver.turn()
 
-    def _take_parcels(self) -> list[Parcel]:
+    def _take_batches(self) -> list[SentBatch]:
         """Group all waiting proposals into batches for the current leader."""
-        parcels = []
+        batches = []
         for traffic, waiting in self._waiting.items():
             while waiting:
                 count = _fitting(waiting)
                 self._number += 1
-                parcel = Parcel(self._number, self._engine.term, traffic, waiting[:count])
+                batch = SentBatch(self._number, self._engine.term, traffic, waiting[:count])
                 del waiting[:count]
-                self._sent[parcel.number] = parcel
-                parcels.append(parcel)
-        return parcels
+                self._sent[batch.number] = batch
+                batches.append(batch)
+        return batches
 
-    def _forward(self, parcel: Parcel, connection: PeerConnection) -> None:
+    def _forward(self, batch: SentBatch, connection: PeerConnection) -> None:
         self._forwarded_over = connection
         reach("replica.before_forward")
-        message = ["propose", parcel.term, self.origin, parcel.number, parcel.commands]
+        message = ["propose", batch.term, self.origin, batch.number, batch.commands]
         self._driver.tell(connection.peer, message)
 
     def _resume(self) -> None:
@@ -191,11 +193,11 @@ class Proposals:
 
     def committed(self, number: int, replies: Sequence[Any], index: int, term: int) -> None:
         """Deliver *replies* to the callers whose commands were committed in batch *number*."""
-        parcel = self._sent.pop(number, None)
-        if parcel is None:
+        batch = self._sent.pop(number, None)
+        if batch is None:
             return
-        self._ended(parcel.proposals)
-        for place, proposal in enumerate(parcel.proposals):
+        self._ended(batch.proposals)
+        for place, proposal in enumerate(batch.proposals):
             if not proposal.future.done():
                 proposal.future.set_result(Committed(replies[place], index, term))
 
@@ -207,7 +209,7 @@ class Proposals:
         """
         match content:
             case ["propose", int(term), str(origin), int(number), list(commands)]:
-                self._leading.take(Handed(peer, term, origin, number, commands))
+                self._sequencer.take(ForwardedBatch(peer, term, origin, number, commands))
             case ["refuse", str(origin), int(), bool()] if origin != self.origin:
                 pass  # The refused commands were sent before this node restarted.
             case ["refuse", str(), int(number), True]:
@@ -221,14 +223,14 @@ class Proposals:
 
     def refused(self, number: int) -> None:
         """Requeue the commands of batch *number*, which is known not to be in the log."""
-        parcel = self._sent.pop(number, None)
-        if parcel is not None:
-            self._waiting[parcel.traffic][:0] = parcel.proposals
+        batch = self._sent.pop(number, None)
+        if batch is not None:
+            self._waiting[batch.traffic][:0] = batch.proposals
             self.dispatch_soon()
 
     def term_applied(self, term: int) -> None:
         """Requeue the pending batches of terms before *term*, which can no longer be committed."""
-        overtaken = [parcel.number for parcel in self._sent.values() if parcel.term < term]
+        overtaken = [batch.number for batch in self._sent.values() if batch.term < term]
         for number in reversed(overtaken):
             self.refused(number)
 
@@ -238,21 +240,21 @@ class Proposals:
         The snapshot may cover the entries that contain them, so this node may never see the
         replies.
         """
-        for parcel in self._sent.values():
-            self._ended(parcel.proposals)
-            for proposal in parcel.proposals:
+        for batch in self._sent.values():
+            self._ended(batch.proposals)
+            for proposal in batch.proposals:
                 proposal.fail(_unknown())
         self._sent.clear()
 
     def expire(self, now: float) -> None:
         """Fail overdue proposals. Those that were sent to a leader may still take effect."""
-        for parcel in list(self._sent.values()):
-            for proposal in parcel.proposals:
+        for batch in list(self._sent.values()):
+            for proposal in batch.proposals:
                 if proposal.deadline <= now:
                     proposal.fail(_unknown())
-            if all(proposal.future.done() for proposal in parcel.proposals):
-                del self._sent[parcel.number]  # No caller waits for the batch's outcome any more.
-                self._ended(parcel.proposals)
+            if all(proposal.future.done() for proposal in batch.proposals):
+                del self._sent[batch.number]  # No caller waits for the batch's outcome any more.
+                self._ended(batch.proposals)
         for waiting in self._waiting.values():
             overdue = [proposal for proposal in waiting if proposal.deadline <= now]
             for proposal in overdue:
@@ -272,12 +274,12 @@ class Proposals:
 
     def _shed(self, number: int) -> None:
         """Fail the commands of a batch that an overloaded leader refused."""
-        parcel = self._sent.pop(number, None)
-        if parcel is None:
+        batch = self._sent.pop(number, None)
+        if batch is None:
             return
-        self._ended(parcel.proposals)
-        reason = f"the leader accepts no more {parcel.traffic} now; try again later"
-        for proposal in parcel.proposals:
+        self._ended(batch.proposals)
+        reason = f"the leader accepts no more {batch.traffic} now; try again later"
+        for proposal in batch.proposals:
             proposal.fail(Overloaded(reason))
 
     def _ended(self, proposals: list[Proposal]) -> None:
@@ -289,7 +291,7 @@ def _fitting(proposals: list[Proposal]) -> int:
     size = 0
     for count, proposal in enumerate(proposals):
         size += len(proposal.packed)
-        if count == PARCEL_COMMANDS_MAX or (count and size > PARCEL_BYTES_MAX):
+        if count == BATCH_COMMANDS_MAX or (count and size > BATCH_BYTES_MAX):
             return count
     return len(proposals)
 

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.replication.leader import Duty, Leading
+from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
@@ -50,9 +50,11 @@ _Work = Iterator[Plan | None]  # Yields None after computing each due time, then
 class SchedulePlanner:
     """Computes the due times of schedules. Runs only on the leader."""
 
-    def __init__(self, machine: StateMachine, *, leading: Leading, clock: MajorityClock) -> None:
+    def __init__(
+        self, machine: StateMachine, *, sequencer: Sequencer, clock: MajorityClock
+    ) -> None:
         self._machine = machine
-        self._leading = leading
+        self._sequencer = sequencer
         self._clock = clock
         self._loop = asyncio.get_running_loop()
         self._next_step: asyncio.TimerHandle | None = None
@@ -70,7 +72,7 @@ class SchedulePlanner:
 
     def look(self) -> None:
         """On the leader, schedule a planning step if there is work to do. Called often."""
-        if self._next_step is not None or self._leading.is_busy(Duty.SCHEDULES):
+        if self._next_step is not None or self._sequencer.is_busy(Duty.SCHEDULES):
             return
         is_any = self._working or self._plans or self._machine.state.of(Schedules).unplanned
         if is_any or self._compares_next is not None:
@@ -89,7 +91,7 @@ class SchedulePlanner:
     def _step(self) -> None:
         self._next_step = None
         # Start no new work while plans are in flight, because it would repeat them.
-        if not self._leading.is_busy(Duty.SCHEDULES):
+        if not self._sequencer.is_busy(Duty.SCHEDULES):
             self._begin_work()
         until = self._loop.time() + _STEP_SECONDS
         while self._working and self._loop.time() <= until:
@@ -97,7 +99,7 @@ class SchedulePlanner:
             del self._working[version]
             self._advance(version, work, until)
         plans = tuple(self._plans.values())
-        if plans and self._leading.decide(Duty.SCHEDULES, PlanSchedules(plans)):
+        if plans and self._sequencer.decide(Duty.SCHEDULES, PlanSchedules(plans)):
             self._plans.clear()
         if self._working:
             self._next_step = self._loop.call_later(_STEP_SECONDS, self._step)

@@ -25,7 +25,7 @@ from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.copies import SnapshotCopy
-from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.fork import Pace
 from quorate.cluster.snapshots.lost_entries import LostEntries
 from quorate.cluster.snapshots.receiver import SnapshotReceiver
@@ -63,7 +63,7 @@ class Snapshots:
         driver: Driver,
         machine: StateMachine,
         log_thread: Executor,
-        on_installed: Callable[[Place], None],
+        on_installed: Callable[[SnapshotPoint], None],
     ) -> None:
         self._settings = settings
         self._host = host
@@ -171,7 +171,7 @@ class Snapshots:
         assert term is not None, "the last applied entry must be in the log"
         name = file.name_of(index, term)
         if name not in file.names(self._storage) or name == self._damaged:
-            place = Place(index, term, self._engine.configuration_at(index))
+            place = SnapshotPoint(index, term, self._engine.configuration_at(index))
             started = self._loop.time()
             try:
                 await self._host.save(self._storage, name, lambda: self._frames(place))
@@ -227,7 +227,7 @@ class Snapshots:
         names = file.names(self._storage)
         return file.index_of(names[-1]) if names and names[-1] != self._damaged else -1
 
-    def _frames(self, place: Place) -> Iterator[bytes]:
+    def _frames(self, place: SnapshotPoint) -> Iterator[bytes]:
         for frame in file.frames(file.contents(place, codec.dump_state_machine(self._machine))):
             reach("snapshot.before_frame")
             yield frame
@@ -310,7 +310,7 @@ class Snapshots:
             case _:
                 raise WireError(f"invalid message about a snapshot: {content!r:.80}")
 
-    async def _install(self, machine: StateMachine, place: Place) -> None:
+    async def _install(self, machine: StateMachine, place: SnapshotPoint) -> None:
         """Install a received snapshot, unless this node has meanwhile applied all its entries."""
         if place.log_index <= self._engine.applied_index:
             self._engine.confirm_snapshot(self._engine.applied_index)

@@ -29,7 +29,7 @@ _CONTENT_BYTES_MAX = 64 * 1024 * 1024  # The maximum size of a message between n
 _SUFFIX = ".snapshot"
 
 
-class Place(NamedTuple):
+class SnapshotPoint(NamedTuple):
     """The last log entry that a snapshot contains, and the members at that time."""
 
     log_index: int
@@ -52,7 +52,7 @@ def names(storage: Files) -> list[str]:
     return [name for name in storage.names() if name.endswith(_SUFFIX)]
 
 
-def contents(place: Place, sections: Iterable[bytes]) -> Iterator[bytes]:
+def contents(place: SnapshotPoint, sections: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the content of each frame of a snapshot: first *place*, then the state's sections."""
     yield msgpack.packb(
         [SNAPSHOT_FILE_VERSION, place.log_index, place.term, place.configuration.pack()]
@@ -68,7 +68,7 @@ def frames(contents: Iterable[bytes]) -> Iterator[bytes]:
     yield END
 
 
-def read_place(storage: Files, name: str) -> Place:
+def read_place(storage: Files, name: str) -> SnapshotPoint:
     """Read the last log index, the term and the members of the snapshot *name*.
 
     Raises:
@@ -78,7 +78,7 @@ def read_place(storage: Files, name: str) -> Place:
     return parse_place(next(read_contents(storage, name)), source=storage.path(name))
 
 
-def parse_place(content: bytes, *, source: str) -> Place:
+def parse_place(content: bytes, *, source: str) -> SnapshotPoint:
     """Parse the first frame of a snapshot.
 
     Raises:
@@ -90,7 +90,7 @@ def parse_place(content: bytes, *, source: str) -> Place:
             f"the snapshot {source} has version {version}; "
             f"this program supports versions up to {SNAPSHOT_FILE_VERSION}"
         )
-    return Place(log_index, term, unpack(configuration))
+    return SnapshotPoint(log_index, term, unpack(configuration))
 
 
 def read_contents(storage: Files, name: str) -> Iterator[bytes]:

@@ -18,7 +18,7 @@ from quorate.cluster.raft.disk_records import Held
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.storage import Storage
 from quorate.cluster.snapshots import file, offline
-from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.state_machine.machine import StateMachine
 
 logger = logging.getLogger(__name__)
@@ -104,5 +104,5 @@ class LostEntries:
             loader.feed(section)
         machine, log = loader.finish(), self._engine.log
         offline.apply(machine, log[self._engine.applied_index + 1 - log.first_index :])
-        place = Place(log.last_index, log[-1][2], self._engine.configuration)
+        place = SnapshotPoint(log.last_index, log[-1][2], self._engine.configuration)
         return file.frames(file.contents(place, codec.dump_state_machine(machine)))

@@ -18,7 +18,7 @@ from quorate.cluster.raft.segments import Entry, Replay
 from quorate.cluster.raft.storage import Files, ReadOnlyDirectory
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.snapshots import file
-from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.restore import Backup
 from quorate.cluster.state_machine.machine import StateMachine
 
@@ -72,7 +72,7 @@ def apply(machine: StateMachine, entries: Iterable[Entry]) -> None:
 def _snapshot(files: Files) -> Backup:
     names = file.names(files)
     if not names:
-        return Backup(StateMachine(), Place(0, 0, unformed({})))
+        return Backup(StateMachine(), SnapshotPoint(0, 0, unformed({})))
     contents = file.read_contents(files, names[-1])
     place = file.parse_place(next(contents), source=files.path(names[-1]))
     loader = codec.StateMachineLoader()
@@ -83,7 +83,7 @@ def _snapshot(files: Files) -> Backup:
     return Backup(machine, place)
 
 
-def _entries_after(files: Files, place: Place) -> list[Entry]:
+def _entries_after(files: Files, place: SnapshotPoint) -> list[Entry]:
     """The log after the snapshot. Damage in segments that the snapshot covers does no harm."""
     names = segments.names(files)
     damage: StorageDamaged | None = None

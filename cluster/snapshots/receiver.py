@@ -17,7 +17,7 @@ from quorate.cluster.errors import QuorateError, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.storage import Draft, Storage
 from quorate.cluster.snapshots import file
-from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.transport.wire import Channel
@@ -37,7 +37,7 @@ class SnapshotReceiver:
         storage: Storage,
         thread: Executor,
         prepare: Callable[[StateMachine], Awaitable[None]],
-        install: Callable[[StateMachine, Place], Awaitable[None]],
+        install: Callable[[StateMachine, SnapshotPoint], Awaitable[None]],
         run: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
         self._driver = driver
@@ -124,10 +124,10 @@ class SnapshotReceiver:
         await self._install(machine, place)
         self._stop(transfer.peer, transfer.number)
 
-    async def _take_in(self, transfer: _Transfer) -> tuple[StateMachine, Place]:
+    async def _take_in(self, transfer: _Transfer) -> tuple[StateMachine, SnapshotPoint]:
         """Write and load frames until the snapshot is complete."""
         loader = codec.StateMachineLoader()
-        place: Place | None = None
+        place: SnapshotPoint | None = None
         await self._loop.run_in_executor(self._thread, transfer.open_draft, self._storage)
         draft = transfer.draft
         assert draft is not None, "open_draft() was called"

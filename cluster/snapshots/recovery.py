@@ -21,7 +21,7 @@ from quorate.cluster.raft.storage import Storage
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
-from quorate.cluster.snapshots.file import Place
+from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.state_machine.machine import StateMachine
 
 _SLICE_SECONDS = 0.005  # While a snapshot is loading, yield to the event loop this often.
@@ -72,7 +72,7 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
     return Recovered(storage, memory, machine, log, start)
 
 
-async def _restore(storage: Storage) -> tuple[StateMachine, Place | None]:
+async def _restore(storage: Storage) -> tuple[StateMachine, SnapshotPoint | None]:
     """Load the newest snapshot, or return an empty state machine if there is none.
 
     Raises:

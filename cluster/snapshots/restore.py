@@ -20,7 +20,7 @@ from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import Configuration, Stage
 from quorate.cluster.raft.storage import Directory, Storage
 from quorate.cluster.snapshots import file
-from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, Place
+from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, SnapshotPoint
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
@@ -35,7 +35,7 @@ class Backup(NamedTuple):
     """The content of a backup file."""
 
     machine: StateMachine
-    place: Place
+    place: SnapshotPoint
 
 
 def read_backup(source: Path | BinaryIO) -> Backup:
@@ -97,7 +97,7 @@ def restore(backup: Backup, data: Path, *, cluster_id: str, wall_ms: int) -> Non
     machine, old = backup
     new_cluster.leap(machine, log_index=old.log_index, wall_ms=wall_ms)
     configuration = Configuration(Stage.UNFORMED, cluster_id, ())
-    place = Place(machine.applied_index, old.term, configuration)
+    place = SnapshotPoint(machine.applied_index, old.term, configuration)
     storage = Directory(data)
     try:
         _write(storage, machine, place)
@@ -118,7 +118,7 @@ def _names(data: Path) -> list[str]:
         raise StorageError(f"cannot use {data}: {error.strerror}") from error
 
 
-def _write(storage: Storage, machine: StateMachine, place: Place) -> None:
+def _write(storage: Storage, machine: StateMachine, place: SnapshotPoint) -> None:
     """Write all files.
 
     The identity file is written last. A node refuses a directory that has data but lacks this file,

@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, Literal, TypedDict, Unpack
 from quorate.gateway.client.backup import save_backup
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
-from quorate.gateway.schema.timestamps import Moment, of_caller
+from quorate.gateway.schema.timestamps import PointInTime, of_caller
 from quorate.gateway.wire.ids import new_id
 
 _NOTHING: Mapping[str, object] = {}
@@ -100,10 +100,10 @@ class FailureFilters(TypedDict, total=False):
     schedule: str  # The schedule that submitted the task.
     tenant: str
     key: str
-    created_after: Moment  # Submitted at this time or later.
-    created_before: Moment
-    finished_after: Moment  # Ended at this time or later.
-    finished_before: Moment
+    created_after: PointInTime  # Submitted at this time or later.
+    created_before: PointInTime
+    finished_after: PointInTime  # Ended at this time or later.
+    finished_before: PointInTime
     meta: Mapping[str, str]  # Entries that the task's metadata must contain.
     text: str  # Text that the data, the result or the error must contain.
     error: str  # An error to match. Quoted text and words with digits are ignored.

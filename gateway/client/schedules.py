@@ -8,7 +8,7 @@ from typing import Any, Literal, TypedDict, Unpack
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission, requested
-from quorate.gateway.schema.timestamps import Duration, Moment, of_caller
+from quorate.gateway.schema.timestamps import Duration, PointInTime, of_caller
 from quorate.gateway.wire.ids import new_id
 
 
@@ -21,8 +21,8 @@ class ScheduleOptions(TypedDict, total=False):
     overlap: Literal["skip", "allow", "queue", "replace"]
     catch_up: Literal["latest", "all", "none"]
     jitter: Duration
-    starts_at: Moment | None
-    ends_at: Moment | None
+    starts_at: PointInTime | None
+    ends_at: PointInTime | None
 
 
 _DATES = ("starts_at", "ends_at")

@@ -15,7 +15,7 @@ from typing import (
     Unpack,
 )
 
-from quorate.gateway.schema.timestamps import Duration, Moment, in_seconds, of_caller
+from quorate.gateway.schema.timestamps import Duration, PointInTime, in_seconds, of_caller
 from quorate.gateway.wire.annotations import Annotation
 from quorate.gateway.wire.ids import new_id
 
@@ -56,7 +56,7 @@ class SubmitOptions(TaskOptions, total=False):
     id: str  # Submitting the same id again does not create a second task.
     idempotency_key: str
     delay: Duration
-    run_at: Moment
+    run_at: PointInTime
     key: str  # Tasks with the same key in one queue run one at a time, in order.
     # Whether later tasks with this key may run after this task has failed.
     key_on_failure: Literal["continue", "hold"]

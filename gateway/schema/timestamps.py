@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from typing import Any, overload
 
-Moment = datetime | date | str  # A time as callers give it; a string must be RFC 3339.
+PointInTime = datetime | date | str  # A time as callers give it; a string must be RFC 3339.
 Duration = float | timedelta  # A duration as callers give it; a number is in seconds.
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -71,7 +71,7 @@ def as_datetime(written: str | None) -> datetime | None:
     return None if written is None else datetime.fromisoformat(written)
 
 
-def of_caller(moment: Moment) -> str:
+def of_caller(moment: PointInTime) -> str:
     """Format *moment* as RFC 3339. A string is returned unchanged; the gateway validates it.
 
     Raises:

@@ -34,7 +34,7 @@ NODE = "quorate.node.id"
 _QUORATE: Attributes = {SYSTEM: "quorate"}
 
 
-class Attempt(Protocol):
+class RunContext(Protocol):
     """What the spans of a run need from its `Context`."""
 
     task_id: str
@@ -76,7 +76,7 @@ def committed(answer: Mapping[str, Any], index: str | None) -> Attributes:
     return attributes | ({DUPLICATE: 1} if "duplicate" in answer else {})
 
 
-def attempt(run: Attempt, operation: str) -> Attributes:
+def attempt(run: RunContext, operation: str) -> Attributes:
     """Return the attributes for a leased task's `wait` or `run` span."""
     attributes: Attributes = {
         **_QUORATE,

@@ -64,7 +64,7 @@ class Spans:
         with _current(own), _ended(span):
             yield Commit(span, {} if trace.INVALID_SPAN is not _span_in(parent) else _headers(own))
 
-    def run(self, run: conventions.Attempt) -> RunSpan:
+    def run(self, run: conventions.RunContext) -> RunSpan:
         """Record how long a leased task has waited, and begin the span of its run."""
         headers = {"traceparent": run.traceparent or "", "tracestate": run.tracestate or ""}
         parent = _W3C.extract(headers, Context())
@@ -75,7 +75,7 @@ class Spans:
         span = self._tracer.start_span(name, parent, SpanKind.CONSUMER, attributes)
         return RunSpan(span, parent)
 
-    def _wait(self, run: conventions.Attempt, parent: Context) -> None:
+    def _wait(self, run: conventions.RunContext, parent: Context) -> None:
         waited = run.waited_seconds
         if waited is None:  # Older nodes do not send it.
             return

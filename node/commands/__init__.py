@@ -66,7 +66,7 @@ COMMANDS = {
     "backup": Home("backup", "backup", "Save a copy of all data as a file"),
     "restore": Home("backup", "restore", "Make a node's data directory from a backup"),
     "resubmit": Home("resubmit", "resubmit", "Submit the tasks of a backup that the cluster lacks"),
-    "token": Home("access.token", "token", "Create access tokens for the HTTP API"),
+    "token": Home("token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
 }
 

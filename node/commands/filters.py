@@ -45,9 +45,21 @@ _OPTIONS = (
     ),
 )
 _NAMES = (
-    *("status", "queue", "type", "worker", "code_version", "meta", "text", "error"),
-    *("schedule", "tenant", "key"),
-    *("created_after", "created_before", "finished_after", "finished_before"),
+    "status",
+    "queue",
+    "type",
+    "worker",
+    "code_version",
+    "meta",
+    "text",
+    "error",
+    "schedule",
+    "tenant",
+    "key",
+    "created_after",
+    "created_before",
+    "finished_after",
+    "finished_before",
 )
 
 

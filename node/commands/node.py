@@ -160,8 +160,11 @@ def node(*, node_id: str, log_level: str, **options: Any) -> int:
 
 # The options that are passed on unchanged, as the fields of `ReplicaSettings` with the same names.
 _REPLICA_OPTIONS = (
-    *("snapshot_bytes", "scrub_seconds"),
-    *("lease_seconds", "idempotency_seconds", "election_seconds"),
+    "snapshot_bytes",
+    "scrub_seconds",
+    "lease_seconds",
+    "idempotency_seconds",
+    "election_seconds",
 )
 
 

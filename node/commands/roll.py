@@ -37,7 +37,7 @@ class Stopped(QuorateError):
     """The rolling restart has stopped. The message says why, and how to continue."""
 
 
-class Node(NamedTuple):
+class MemberStatus(NamedTuple):
     """A cluster member and its view of the cluster. `view` is None if it does not answer."""
 
     id: str
@@ -165,7 +165,7 @@ class Rolling:
                 f" {Role.ADMIN}, which is needed to transfer leadership"
             )
 
-    async def _roll(self, node: Node) -> None:
+    async def _roll(self, node: MemberStatus) -> None:
         """Restart *node*, and wait until the cluster is healthy again."""
         clock = asyncio.get_running_loop()
         await self._wait("the cluster to be healthy", lambda _: None, seconds=LEAD_SECONDS)
@@ -181,7 +181,7 @@ class Rolling:
         self._say(f"restarting {node.id} with: {command}", node, "restarting", command)
         await execute(command, timeout_seconds=self._timeout_seconds)
 
-        def not_restarted(nodes: Sequence[Node]) -> str | None:
+        def not_restarted(nodes: Sequence[MemberStatus]) -> str | None:
             view = next(each.view for each in nodes if each.id == node.id)
             # Nodes of version 0.1 do not report their uptime, so they are assumed to have
             # restarted.
@@ -194,7 +194,11 @@ class Rolling:
         self._say(f"{node.id} is up to date after {seconds:.1f} s", node, "ready")
 
     async def _wait(
-        self, what: str, problem_of: Callable[[Sequence[Node]], str | None], *, seconds: float
+        self,
+        what: str,
+        problem_of: Callable[[Sequence[MemberStatus]], str | None],
+        *,
+        seconds: float,
     ) -> None:
         """Wait until the cluster is healthy and *problem_of* finds no problem either.
 
@@ -222,33 +226,33 @@ class Rolling:
         except TimeoutError as error:
             raise TimeoutError(f"{error} ({problem})") from None
 
-    async def _nodes(self) -> list[Node]:
+    async def _nodes(self) -> list[MemberStatus]:
         """All members, each with its own view."""
         members = (await self._client.cluster())["members"]
         hosts = {member["id"]: member["raft"].rpartition(":")[0].strip("[]") for member in members}
         answers = (await self._client.call("nodes"))["nodes"]
         return [
-            Node(each["id"], hosts.get(each["id"], ""), each["cluster"], each["error"])
+            MemberStatus(each["id"], hosts.get(each["id"], ""), each["cluster"], each["error"])
             for each in answers
         ]
 
-    def _command(self, node: Node) -> str:
+    def _command(self, node: MemberStatus) -> str:
         command = self._restart.replace("{id}", shlex.quote(node.id))
         return command.replace("{host}", shlex.quote(node.host))
 
-    def _stopped(self, left: Sequence[Node], error: Exception) -> Stopped:
+    def _stopped(self, left: Sequence[MemberStatus], error: Exception) -> Stopped:
         words = (*self._options, "--restart", self._restart, *(node.id for node in left))
         command = f"quorate cluster roll {shlex.join(words)}"
         return Stopped(
             f"stopped at {left[0].id}: {error}\nSolve this, then continue with: {command}"
         )
 
-    def _say(self, text: str, node: Node, event: str, command: str | None = None) -> None:
+    def _say(self, text: str, node: MemberStatus, event: str, command: str | None = None) -> None:
         told = {"node": node.id, "event": event, "command": command}
         echo(as_json(told) if self._wants_json else text)
 
 
-def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:
+def _check(nodes: Sequence[MemberStatus], node_ids: Sequence[str]) -> None:
     """Raise `Stopped` if an id is unknown, or if the cluster would not survive a node's restart."""
     known = [node.id for node in nodes]
     for node_id in node_ids:
@@ -264,7 +268,7 @@ def _check(nodes: Sequence[Node], node_ids: Sequence[str]) -> None:
         raise Stopped(f"nothing was restarted, because the cluster is not healthy: {problem}")
 
 
-def _problem(nodes: Sequence[Node], committed: int) -> str | None:
+def _problem(nodes: Sequence[MemberStatus], committed: int) -> str | None:
     """Return the reason why the next node cannot be restarted yet, or None."""
     for node in nodes:
         if node.view is None:
@@ -277,5 +281,5 @@ def _problem(nodes: Sequence[Node], committed: int) -> str | None:
     return None if len(leaders) == 1 else "the nodes do not agree on a leader"
 
 
-def _leader_of(nodes: Sequence[Node]) -> str | None:
+def _leader_of(nodes: Sequence[MemberStatus]) -> str | None:
     return next((node.view["leader"] for node in nodes if node.view), None)

@@ -15,8 +15,17 @@ from quorate.node.commands.output import print_object, print_table
 from quorate.node.worker.schedules import Stated, load_schedules
 
 COLUMNS = (
-    *("name", "cron", "every", "timezone", "paused", "next_at", "last_at", "last_status"),
-    *("submitted", "missed", "skipped"),
+    "name",
+    "cron",
+    "every",
+    "timezone",
+    "paused",
+    "next_at",
+    "last_at",
+    "last_status",
+    "submitted",
+    "missed",
+    "skipped",
 )
 LEAST_FIRST = ("submitted", "timezone", "last_at", "every", "skipped", "missed")
 

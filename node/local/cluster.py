@@ -1,7 +1,7 @@
 """A local cluster: nodes and workers as child processes on free ports of this host.
 
 `quorate up`, the tests and the chaos experiments use it. It restarts no process by itself and
-prints nothing. Its `Listener` gets the output of each process, and learns when a process ends.
+prints nothing. Its `OutputListener` gets the output of each process, and learns when one ends.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class ProcessDied(QuorateError):
     """A child process ended unexpectedly. The message has its name and last line of output."""
 
 
-class Listener(Protocol):
+class OutputListener(Protocol):
     """Gets the processes' output, and learns when one ends. Its methods must not block."""
 
     def on_line(self, name: str, line: str) -> None:
@@ -102,7 +102,7 @@ class LocalSettings:
 class LocalCluster:
     """Runs nodes and workers as child processes, and stops them when the `with` block ends."""
 
-    def __init__(self, settings: LocalSettings, listener: Listener | None = None) -> None:
+    def __init__(self, settings: LocalSettings, listener: OutputListener | None = None) -> None:
         self.settings = settings
         self.listener = listener or Silent()
         reservations = ExitStack()

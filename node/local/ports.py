@@ -19,7 +19,7 @@ from quorate.node.config import free_ports
 HOST = "127.0.0.1"
 
 
-class Place(NamedTuple):
+class NodePorts(NamedTuple):
     """The ports of one node. They stay the same while the cluster exists."""
 
     http_port: int
@@ -47,7 +47,7 @@ class PassedOver(NamedTuple):
 
 def reserve_places(
     nodes: int, *, http_port: int, raft_port: int, until: ExitStack
-) -> dict[str, Place]:
+) -> dict[str, NodePorts]:
     """Reserve ports for *nodes* nodes, searching upwards from *http_port* and *raft_port*.
 
     Other local clusters skip these ports until *until* is closed.
@@ -60,7 +60,7 @@ def reserve_places(
     if len(http_ports) < nodes or len(raft_ports) < nodes:
         raise ConfigurationError(f"too few free ports for {nodes} nodes: choose a lower first port")
     return {
-        f"node{number}": Place(http, raft)
+        f"node{number}": NodePorts(http, raft)
         for number, (http, raft) in enumerate(zip(http_ports, raft_ports, strict=True), start=1)
     }
 
@@ -79,7 +79,7 @@ def reserved_ports(first: int, until: ExitStack) -> Iterator[int]:
 
 
 def passed_over(
-    places: Mapping[str, Place], *, http_port: int, raft_port: int
+    places: Mapping[str, NodePorts], *, http_port: int, raft_port: int
 ) -> Iterator[PassedOver]:
     """Yield the ports that `reserve_places` skipped for each node because they were in use."""
     ours = {port for place in places.values() for port in place}

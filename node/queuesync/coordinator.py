@@ -18,16 +18,16 @@ from typing import Self
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.config import Address as Place
 from quorate.node.queuesync import frames
-from quorate.node.queuesync.frames import DATA_BYTES_MAX, Frame, FrameError, Kind
-from quorate.node.queuesync.listener import Listener, later
+from quorate.node.queuesync.frames import DATA_BYTES_MAX, Frame, FrameError, FrameKind
+from quorate.node.queuesync.listener import ConnectionAcceptor, later
 from quorate.node.queuesync.replicated_queue import open_replicated
 from quorate.node.queuesync.requests import (
     Address,
     AnotherRequest,
-    Answer,
     AskLater,
     MemoryQueue,
     Request,
+    RequestOutcome,
     RequestQueue,
 )
 from quorate.node.queuesync.signals import forget, stop_on_signals
@@ -80,7 +80,7 @@ class Coordinator(ABC):
                 peers, node_id=node_id, data_directory=data_directory, secret=secret
             )
         )
-        self._listener: Listener | None = None
+        self._listener: ConnectionAcceptor | None = None
         self._thread: threading.Thread | None = None
 
     @abstractmethod
@@ -109,7 +109,7 @@ class Coordinator(ABC):
         """
         if self._listener is not None:
             raise ConfigurationError("a coordinator can only be started once")
-        listener = Listener(
+        listener = ConnectionAcceptor(
             self.host,
             self.port,
             clients_max=self.max_num_of_clients,
@@ -165,7 +165,7 @@ class Coordinator(ABC):
         return at once.
         """
         while frame := frames.receive(client_socket, silence_seconds=SILENCE_SECONDS):
-            if frame.kind is not Kind.REQUEST:
+            if frame.kind is not FrameKind.REQUEST:
                 raise FrameError(f"expected a REQUEST frame, got {frame.kind.name}")
             self._updates.say(f"Received {len(frame.content)} bytes from {Place(*client_address)}")
             request = Request(
@@ -177,7 +177,7 @@ class Coordinator(ABC):
             response = self._response_to(request)
             frames.send(client_socket, response)
             self._updates.say(f"Sent {len(response.content)} bytes to {Place(*client_address)}")
-            if response.kind in {Kind.REFUSED, Kind.LATER}:
+            if response.kind in {FrameKind.REFUSED, FrameKind.LATER}:
                 return
 
     def process_requests(self) -> None:
@@ -215,16 +215,16 @@ class Coordinator(ABC):
             raise ValueError(
                 f"the response has {len(content):,} bytes, the limit is {DATA_BYTES_MAX:,}"
             )
-        self._queue.answer(request, Answer(content))
+        self._queue.answer(request, RequestOutcome(content))
 
     def fail_request(self, request: Request, reason: str) -> None:
         """Complete the request as failed, and send *reason* to the client."""
         reason_bytes = reason.encode(errors="replace")[:DATA_BYTES_MAX]
-        self._queue.answer(request, Answer(reason_bytes, is_failure=True))
+        self._queue.answer(request, RequestOutcome(reason_bytes, is_failure=True))
 
     # Threads.
 
-    def _run(self, listener: Listener) -> None:
+    def _run(self, listener: ConnectionAcceptor) -> None:
         """Accept clients until `listener.ring` signals a stop, then shut down in order."""
         handling = threading.Thread(
             target=self._handle, args=(listener,), name="requests", daemon=True
@@ -239,7 +239,7 @@ class Coordinator(ABC):
         forget(listener.ring)
         self._updates.say("Stopped")
 
-    def _handle(self, listener: Listener) -> None:
+    def _handle(self, listener: ConnectionAcceptor) -> None:
         try:
             self.Process_requests()
         except BaseException:  # noqa: BLE001 - An override may call `sys.exit`.
@@ -252,13 +252,15 @@ class Coordinator(ABC):
         assert request.client_socket is not None
         answering = self._queue.ask(request)
         while not concurrent.futures.wait([answering], timeout=WAITING_SECONDS).done:
-            frames.send(request.client_socket, Frame(Kind.WAITING, request.id))
+            frames.send(request.client_socket, Frame(FrameKind.WAITING, request.id))
         try:
             answer = answering.result()
         except AskLater as error:
             return later(str(error))
         except AnotherRequest as error:
-            return Frame(Kind.REFUSED, request.id, str(error).encode())
+            return Frame(FrameKind.REFUSED, request.id, str(error).encode())
         return Frame(
-            Kind.FAILED if answer.is_failure else Kind.RESPONSE, request.id, answer.content
+            FrameKind.FAILED if answer.is_failure else FrameKind.RESPONSE,
+            request.id,
+            answer.content,
         )

@@ -1,6 +1,6 @@
 """Frames: the messages between a worker and a coordinator on a TCP connection.
 
-A frame has a length (4 bytes), a frame type (`Kind`), a request id and content. A frame's size and
+A frame has a length (4 bytes), a frame type (`FrameKind`), a request id and content. Its size and
 transfer time are limited, so that a slow or hostile peer blocks only the thread that serves it.
 """
 
@@ -25,7 +25,7 @@ _BODY_BYTES_MAX = _HEAD.size + DATA_BYTES_MAX
 _CHUNK_BYTES = 64 * 1024
 
 
-class Kind(IntEnum):
+class FrameKind(IntEnum):
     """The kinds of frames."""
 
     HELLO = 1  # The first frame from both sides: the protocol's name and version.
@@ -41,7 +41,7 @@ class Kind(IntEnum):
 class Frame(NamedTuple):
     """A message."""
 
-    kind: Kind
+    kind: FrameKind
     id: str = NO_ID  # The request's id, a UUID.
     content: bytes = b""
 
@@ -74,7 +74,7 @@ class Deadline:
 
 def hello() -> Frame:
     """Return the first frame that each side sends."""
-    return Frame(Kind.HELLO, content=PROTOCOL)
+    return Frame(FrameKind.HELLO, content=PROTOCOL)
 
 
 def send(peer: socket.socket, frame: Frame) -> None:
@@ -109,9 +109,9 @@ def receive(peer: socket.socket, *, silence_seconds: float) -> Frame | None:
     body = _exactly(peer, length, deadline)
     number, id_bytes = _HEAD.unpack_from(body)
     try:
-        kind = Kind(number)
+        kind = FrameKind(number)
     except ValueError:
-        raise FrameError(f"unknown frame kind {number}, expected 1 to {max(Kind)}") from None
+        raise FrameError(f"unknown frame kind {number}, expected 1 to {max(FrameKind)}") from None
     return Frame(kind, _format_id(id_bytes), body[_HEAD.size :])
 
 

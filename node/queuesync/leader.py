@@ -34,7 +34,7 @@ _log = logging.getLogger(__name__)
 HandOut = Callable[[Lease, TaskView], None]
 
 
-class Leading:
+class RequestDispatcher:
     """While this peer is the leader, passes requests to the thread that handles them.
 
     Runs on the replica's event loop.

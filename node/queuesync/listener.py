@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from quorate.node.config import Address as Place
 from quorate.node.queuesync import frames
-from quorate.node.queuesync.frames import Deadline, Frame, FrameError, Kind
+from quorate.node.queuesync.frames import Deadline, Frame, FrameError, FrameKind
 from quorate.node.queuesync.requests import Address
 from quorate.node.queuesync.status_updates import Updates
 
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 Serve = Callable[[socket.socket, Address], None]
 
 
-class Listener:
+class ConnectionAcceptor:
     """Listens as soon as it is created. Connections stay in the backlog until `run` is called."""
 
     def __init__(
@@ -118,7 +118,7 @@ class Listener:
             _greet(client)
             self._serve(client, address)
         except FrameError as error:
-            _try_to_send(client, Frame(Kind.REFUSED, content=str(error).encode()))
+            _try_to_send(client, Frame(FrameKind.REFUSED, content=str(error).encode()))
             self._updates.say(f"Rejected {Place(*address)}: {error}")
         except OSError as error:
             _log.debug("lost the connection to %s: %s", Place(*address), error)
@@ -133,7 +133,7 @@ class Listener:
 
 def later(reason: str) -> Frame:
     """Return the frame that asks a client to retry later or on another coordinator."""
-    return Frame(Kind.LATER, content=reason.encode())
+    return Frame(FrameKind.LATER, content=reason.encode())
 
 
 def _listen(host: str, port: int, *, backlog: int) -> socket.socket:

@@ -23,7 +23,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.node.config import SECRET_BYTES_MIN, parse_address
 from quorate.node.memory import memory_bytes_default
-from quorate.node.queuesync.requests import Answer, AskLater, Request, failed
+from quorate.node.queuesync.requests import AskLater, Request, RequestOutcome, failed
 from quorate.node.queuesync.shared_queue import SharedQueue
 from quorate.node.runtime import run, unless_set
 
@@ -138,7 +138,7 @@ class ReplicatedQueue:
         self._thread.start()
         self._running.result()
 
-    def ask(self, request: Request) -> Future[Answer]:
+    def ask(self, request: Request) -> Future[RequestOutcome]:
         """Add the request to the log, and return a future for its answer."""
         if self._is_closed:
             return failed(AskLater("the coordinator is stopping"))
@@ -150,7 +150,7 @@ class ReplicatedQueue:
         request = self._requests.get()
         return None if self._is_closed else request
 
-    def answer(self, request: Request, answer: Answer) -> None:
+    def answer(self, request: Request, answer: RequestOutcome) -> None:
         """Complete the request. This call blocks while no leader can be reached."""
         running = self._running.result()
         completing = asyncio.run_coroutine_threadsafe(

@@ -18,7 +18,7 @@ Address = tuple[str, int]  # A client's host and port.
 REMEMBERED_MAX = 64
 
 
-class Answer(NamedTuple):
+class RequestOutcome(NamedTuple):
     """The outcome of a request: the handler's response, or its error message."""
 
     content: bytes
@@ -50,7 +50,7 @@ class RequestQueue(Protocol):
     def start(self, *, on_failure: Callable[[], None]) -> None:
         """Start the queue. If the queue fails later, it calls *on_failure*."""
 
-    def ask(self, request: Request) -> Future[Answer]:
+    def ask(self, request: Request) -> Future[RequestOutcome]:
         """Add a request and return a future for its answer.
 
         A request with a known id gets the same answer as the earlier request.
@@ -61,7 +61,7 @@ class RequestQueue(Protocol):
     def next(self) -> Request | None:
         """Wait for the next request. Returns None after `close`."""
 
-    def answer(self, request: Request, answer: Answer) -> None:
+    def answer(self, request: Request, answer: RequestOutcome) -> None:
         """Complete a request that `next` returned."""
 
     def close(self) -> None:
@@ -84,7 +84,7 @@ class MemoryQueue:
     def start(self, *, on_failure: Callable[[], None]) -> None:
         """Do nothing: this queue cannot fail."""
 
-    def ask(self, request: Request) -> Future[Answer]:
+    def ask(self, request: Request) -> Future[RequestOutcome]:
         """Add the request. If its id is known, return the future of the earlier request."""
         with self._changed:
             known = self._open.get(request.id) or self._answered.get(request.id)
@@ -108,7 +108,7 @@ class MemoryQueue:
             self._changed.wait_for(lambda: self._waiting or self._is_closed)
             return None if self._is_closed else self._waiting.popleft()
 
-    def answer(self, request: Request, answer: Answer) -> None:
+    def answer(self, request: Request, answer: RequestOutcome) -> None:
         """Complete the request, and keep the answer for a while in case the request is repeated."""
         with self._changed:
             asked = self._answered[request.id] = self._open.pop(request.id)
@@ -137,11 +137,11 @@ class _Asked(NamedTuple):
     """A request's data, and the future for its answer. Repeated requests share this future."""
 
     data: bytes
-    answer: Future[Answer]
+    answer: Future[RequestOutcome]
 
 
-def failed(error: QuorateError) -> Future[Answer]:
+def failed(error: QuorateError) -> Future[RequestOutcome]:
     """Return a future that raises *error*."""
-    answer: Future[Answer] = Future()
+    answer: Future[RequestOutcome] = Future()
     answer.set_exception(error)
     return answer

@@ -20,8 +20,8 @@ from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address
-from quorate.node.queuesync.leader import QUEUE, Leading
-from quorate.node.queuesync.requests import AnotherRequest, Answer, AskLater, Request
+from quorate.node.queuesync.leader import QUEUE, RequestDispatcher
+from quorate.node.queuesync.requests import AnotherRequest, AskLater, Request, RequestOutcome
 
 RETENTION_MS = 3_600_000  # How long answers are kept in case a client repeats a request.
 QUORUM_SECONDS = 2.0  # After this time without a leader, clients are told to try another peer.
@@ -40,7 +40,7 @@ class SharedQueue:
         self._replica = replica
         self._hand_out = hand_out
         self._notifier = Notifier()
-        self._leading = Leading(replica, self._notifier, self._lease)
+        self._dispatcher = RequestDispatcher(replica, self._notifier, self._lease)
         self._asked: dict[str, Request] = {}  # Unanswered requests from this peer's clients.
         self._is_closed = False
 
@@ -48,9 +48,9 @@ class SharedQueue:
         """Follow the cluster's events, and hand out requests while leading, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._notifier.run(self._replica))
-            group.create_task(self._leading.run())
+            group.create_task(self._dispatcher.run())
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> RequestOutcome:
         """Add the request to the log, and wait for its answer.
 
         Raises:
@@ -67,7 +67,7 @@ class SharedQueue:
             if self._asked.get(request.id) is request:
                 del self._asked[request.id]
 
-    async def settle(self, request: Request, answer: Answer) -> bool:
+    async def settle(self, request: Request, answer: RequestOutcome) -> bool:
         """Add the answer to the log, and retry until that succeeds.
 
         Returns False if the answer was too late, because another peer got the request's lease.
@@ -109,7 +109,7 @@ class SharedQueue:
             is_known = reply.refusal is Refusal.ID_CONFLICT
             raise (AnotherRequest if is_known else AskLater)(reply.detail)
 
-    async def _answer(self, task_id: str, wakeup: Wakeup) -> Answer:
+    async def _answer(self, task_id: str, wakeup: Wakeup) -> RequestOutcome:
         clock = asyncio.get_running_loop()
         heard_at = clock.time()
         while not self._is_closed:
@@ -141,7 +141,7 @@ class SharedQueue:
         )
 
 
-def _answer_of(task: TaskView) -> Answer:
+def _answer_of(task: TaskView) -> RequestOutcome:
     if task.result is not None:
-        return Answer(task.result, is_failure=task.result_content_type == _FAILURE)
-    return Answer((task.error or "the request was cancelled").encode(), is_failure=True)
+        return RequestOutcome(task.result, is_failure=task.result_content_type == _FAILURE)
+    return RequestOutcome((task.error or "the request was cancelled").encode(), is_failure=True)

@@ -18,7 +18,7 @@ from quorate.gateway.wire.ids import new_id
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address
 from quorate.node.queuesync import frames
-from quorate.node.queuesync.frames import DATA_BYTES_MAX, Deadline, Frame, FrameError, Kind
+from quorate.node.queuesync.frames import DATA_BYTES_MAX, Deadline, Frame, FrameError, FrameKind
 from quorate.node.queuesync.status_updates import Updates
 
 T = TypeVar("T")
@@ -115,7 +115,7 @@ class Worker(ABC):
             raise ValueError(
                 f"the request has {len(content):,} bytes, the limit is {DATA_BYTES_MAX:,}"
             )
-        request = Frame(Kind.REQUEST, new_id(), content)
+        request = Frame(FrameKind.REQUEST, new_id(), content)
         with self._turn:
             return self._retry(lambda peer, deadline: self._ask(peer, deadline, request))
 
@@ -159,15 +159,15 @@ class Worker(ABC):
     def _ask(self, connection: socket.socket, deadline: Deadline, request: Frame) -> bytes:
         frames.send(connection, request)
         self._updates.say(f"Sent {len(request.content)} bytes")
-        while (frame := _receive(connection)).kind is Kind.WAITING:
+        while (frame := _receive(connection)).kind is FrameKind.WAITING:
             deadline.renew()
-        if frame.kind is Kind.LATER:
+        if frame.kind is FrameKind.LATER:
             raise _AskAgain(frame.text)
-        if frame.kind is Kind.REFUSED or frame.id != request.id:
+        if frame.kind is FrameKind.REFUSED or frame.id != request.id:
             self._disconnect()
-        if frame.kind in {Kind.REFUSED, Kind.FAILED}:
+        if frame.kind in {FrameKind.REFUSED, FrameKind.FAILED}:
             raise QueryFailed(frame.text)
-        if frame.kind is not Kind.RESPONSE or frame.id != request.id:
+        if frame.kind is not FrameKind.RESPONSE or frame.id != request.id:
             raise FrameError(f"unexpected {frame.kind.name} frame, or one for another request")
         self._updates.say(f"Received {len(frame.content)} bytes")
         return frame.content
@@ -185,9 +185,9 @@ def _receive(connection: socket.socket) -> Frame:
 
 
 def _check_greeting(frame: Frame) -> None:
-    if frame.kind is Kind.LATER:
+    if frame.kind is FrameKind.LATER:
         raise _AskAgain(frame.text)
-    if frame.kind is Kind.REFUSED:
+    if frame.kind is FrameKind.REFUSED:
         raise FrameError(frame.text)
     if frame != frames.hello():
         raise FrameError(f"not a coordinator with protocol {frames.PROTOCOL.decode()!r}")

@@ -29,7 +29,7 @@ _NO_ANSWER = 503
 log = logging.getLogger(__name__)
 
 
-class Listener(Protocol):
+class ConnectionListener(Protocol):
     """Receives what happens on the connection."""
 
     def on_open(self, url: str) -> None:
@@ -60,7 +60,7 @@ class WorkerConnection:
         urls: Sequence[str],
         *,
         name: str,
-        listener: Listener,
+        listener: ConnectionListener,
         credentials: Credentials | None = None,
     ) -> None:
         first = zlib.crc32(name.encode()) % len(urls)

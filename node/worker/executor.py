@@ -37,7 +37,7 @@ UNCHECKED_STARTS_MAX = 5
 log = logging.getLogger(__name__)
 
 
-class Listener(Protocol):
+class RunListener(Protocol):
     """Receives the progress and the outcome of runs, on the worker's event loop."""
 
     def on_progress(self, token: int, value: Any) -> None:
@@ -47,7 +47,7 @@ class Listener(Protocol):
         """The task of this lease has finished running."""
 
 
-class Run:
+class HandlerRun:
     """One execution of a handler.
 
     `stop` cancels an async handler, and kills the process of a handler with `process=True`. For a
@@ -60,7 +60,7 @@ class Run:
         lease: Mapping[str, Any],
         *,
         processes: Processes,
-        listener: Listener,
+        listener: RunListener,
         middleware: Sequence[Middleware[Context]] = (),
         variables: contextvars.Context | None = None,
     ) -> None:
@@ -220,14 +220,14 @@ def _call(
 class _Reporter:
     """Passes the progress and the checkpoints of a run to its listener, from any thread.
 
-    It is separate from `Run` to avoid a reference cycle between the run and its context. Such a
+    It is separate from `HandlerRun` to avoid a reference cycle between the run and its context. A
     cycle would keep the task's data in memory until the next garbage collection.
     """
 
     __slots__ = ("_listener", "_loop", "_token", "progress")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, listener: Listener, lease: Mapping[str, Any]
+        self, loop: asyncio.AbstractEventLoop, listener: RunListener, lease: Mapping[str, Any]
     ) -> None:
         self._loop = loop
         self._listener = listener

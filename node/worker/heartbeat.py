@@ -35,7 +35,7 @@ _CHUNK_BYTES = 64 * 1024
 log = logging.getLogger(__name__)
 
 
-class Listener(Protocol):
+class HeartbeatListener(Protocol):
     """Receives the responses to heartbeats, on the worker's event loop."""
 
     def count_blocked_slots(self) -> int:
@@ -76,7 +76,10 @@ class HeartbeatSender:
     """Keeps a worker's latest session alive while the context manager is open."""
 
     def __init__(
-        self, urls: Sequence[str], listener: Listener, credentials: Credentials | None = None
+        self,
+        urls: Sequence[str],
+        listener: HeartbeatListener,
+        credentials: Credentials | None = None,
     ) -> None:
         self._credentials = credentials or Credentials.given()
         self.leases = LeaseBoard()  # The leases that heartbeats renew.

@@ -52,7 +52,7 @@ class HeartbeatLoop:
         self._rest = b""
         # The session's settings as `HeartbeatSender` sent them; None if no session is active.
         self._session: Any = None
-        self._node = Node()
+        self._node = NodeConnection()
         self._ask_at = self._beat_at = math.inf
         self._is_answer_due = False
         self._blocked_slots = 0  # The number of blocked slots that the worker last reported.
@@ -172,7 +172,7 @@ class HeartbeatLoop:
         return True
 
 
-class Node:
+class NodeConnection:
     """The connection over which the last heartbeat was sent."""
 
     def __init__(self) -> None:

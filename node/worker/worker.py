@@ -29,7 +29,7 @@ from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.blocked_runs import BlockedRuns
 from quorate.node.worker.connection import WorkerConnection
 from quorate.node.worker.description import Description
-from quorate.node.worker.executor import Run
+from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.handlers import by_type
 from quorate.node.worker.heartbeat import Beat, HeartbeatSender
 from quorate.node.worker.outcomes import Failed, Outcome
@@ -121,7 +121,7 @@ class TaskWorker:
         self._is_acting = self._is_batch_planned = False
         self._overdue: asyncio.TimerHandle | None = None
         self._heartbeats: HeartbeatSender | None = None
-        self._runs: dict[int, Run] = {}  # The handlers that have not ended, by lease token.
+        self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._changed = asyncio.Event()
         self._has_joined = False
         self._blocked = BlockedRuns(settings.restart_when_blocked)
@@ -361,7 +361,7 @@ class TaskWorker:
             error = f"worker {self._settings.name} has no handler for type {lease['type']!r}"
             self.on_outcome(token, Failed(error, started=False))
             return
-        run = self._runs[token] = Run(
+        run = self._runs[token] = HandlerRun(
             handler,
             lease,
             processes=self._processes,

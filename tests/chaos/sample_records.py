@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from quorate.chaos.checkers import CHECKERS
 from quorate.chaos.checkers.evidence import Evidence, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, Verdict, broken, held, inconclusive
-from quorate.chaos.lab.cluster import Expectation, Told
+from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.report import Record
 from quorate.cluster.state_machine.events import Event
@@ -91,10 +91,10 @@ def held_record() -> Record:
         verdicts={checker.name: held(1000) for checker in CHECKERS},
         expectations=[Expectation("node1 steps down within 2 s", "1.02 s", is_met=True)],
         story=[
-            Told(0.5, "steady state: node1 leads; clients write through every node"),
-            Told(4.0, "cut off from the other nodes: node1"),
-            Told(5.02, "as expected: node1 steps down within 2 s; seen: 1.02 s"),
-            Told(7.0, "healed: node1 (cut off from the other nodes; held back: 3401)"),
+            OutputLine(0.5, "steady state: node1 leads; clients write through every node"),
+            OutputLine(4.0, "cut off from the other nodes: node1"),
+            OutputLine(5.02, "as expected: node1 steps down within 2 s; seen: 1.02 s"),
+            OutputLine(7.0, "healed: node1 (cut off from the other nodes; held back: 3401)"),
         ],
         evidence=Evidence(rows=rows(), sights=sights(), faults=faults, nodes=NODES),
         logs={"node1": log("node1", "leads term 1", "hears nobody", "follows term 2")},
@@ -123,7 +123,7 @@ def broken_record() -> Record:
         promises=PROMISES,
         verdicts=verdicts,
         expectations=[Expectation("the others go on within 2 s", "inf s", is_met=False)],
-        story=[Told(3.0, "NOT as expected: the others go on within 2 s; seen: inf s")],
+        story=[OutputLine(3.0, "NOT as expected: the others go on within 2 s; seen: inf s")],
         evidence=whole.evidence,
     )
 
@@ -153,7 +153,7 @@ def hostile_record() -> Record:
         promises=PROMISES,
         verdicts=verdicts,
         expectations=[Expectation(bad, bad, is_met=False)],
-        story=[Told(1.0, bad)],
+        story=[OutputLine(1.0, bad)],
         evidence=Evidence(rows=[told], sights=[sight], faults=[fault], nodes=(bad,)),
         logs={bad: f"2026-01-31T12:00:01.000Z ERROR {bad}\n{bad}\n{{{bad}\n"},
         began=BEGAN,

@@ -209,7 +209,7 @@ async def test_a_reader_that_gave_up_leaves_nothing_behind(cluster: MakeCluster)
     assert not alone._read_index._waiting
 
 
-async def test_a_parcel_goes_over_one_link_once(
+async def test_a_batch_goes_over_one_link_once(
     cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes = await cluster(3)
@@ -229,7 +229,7 @@ async def test_a_parcel_goes_over_one_link_once(
     async def is_handed_over() -> bool:
         return "propose" in handed
 
-    await wait_until(is_handed_over, what="the parcel to leave", timeout_seconds=10)
+    await wait_until(is_handed_over, what="the batch to leave", timeout_seconds=10)
 
     follower._leader_changed()  # As if the follower had heard nothing from its leader for a while.
 

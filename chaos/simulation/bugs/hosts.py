@@ -8,7 +8,7 @@ from typing import Any
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.raft import disk_speed
-from quorate.cluster.raft.disk_copies import Recognizer
+from quorate.cluster.raft.disk_copies import DiskComparison
 from quorate.cluster.raft.disk_exchange import DiskExchange
 from quorate.cluster.raft.disk_records import Memory
 from quorate.cluster.raft.disk_speed import DiskSpeed
@@ -112,7 +112,7 @@ _PROFILE = "older-copies"
     profile=_PROFILE,
 )
 def _older_copy_votes(stack: ExitStack) -> None:
-    replace(stack, Recognizer, "_compare", constant(None))
+    replace(stack, DiskComparison, "_compare", constant(None))
 
 
 @planted(
@@ -149,7 +149,7 @@ def _slowest_unawaited(stack: ExitStack) -> None:
     profile=_PROFILE,
 )
 def _late_members_unawaited(stack: ExitStack) -> None:
-    replace(stack, Recognizer, "_unheard", constant(()))
+    replace(stack, DiskComparison, "_unheard", constant(()))
 
 
 @planted(
@@ -161,7 +161,7 @@ def _older_copy_forgotten(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def unpack(self: Memory, content: bytes) -> None:
             original(self, content)
-            self.is_in_doubt = False
+            self.is_unverified = False
 
         return unpack
 
@@ -175,7 +175,7 @@ def _older_copy_forgotten(stack: ExitStack) -> None:
 )
 def _reported_logs_ignored(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def told(self: Recognizer, teller: str, end: Any, *rest: Any) -> None:
+        def told(self: DiskComparison, teller: str, end: Any, *rest: Any) -> None:
             owed = self.memory.owed
             original(self, teller, end, *rest)
             own = [each.held.position for each in rest[1] if each.incarnation == self.incarnation]
@@ -183,7 +183,7 @@ def _reported_logs_ignored(stack: ExitStack) -> None:
 
         return told
 
-    replace(stack, Recognizer, "told", make)
+    replace(stack, DiskComparison, "told", make)
 
 
 @planted(

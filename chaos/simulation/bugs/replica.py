@@ -11,7 +11,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, r
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.replica import Replica
-from quorate.cluster.replication.leader import Handed, Leading
+from quorate.cluster.replication.leader import ForwardedBatch, Sequencer
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters
 from quorate.cluster.state_machine.machine import StateMachine
@@ -66,19 +66,19 @@ def _read_unapplied(stack: ExitStack) -> None:
     removes="a leader accepts a forwarded proposal only if it was sent for the current term",
     profile="late-words",
 )
-def _parcels_of_another_term(stack: ExitStack) -> None:
+def _batches_of_another_term(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def take(self: Leading, handed: Handed) -> None:
-            original(self, handed._replace(term=self._engine.term))
+        def take(self: Sequencer, batch: ForwardedBatch) -> None:
+            original(self, batch._replace(term=self._engine.term))
 
         return take
 
-    replace(stack, Leading, "take", make)
+    replace(stack, Sequencer, "take", make)
 
 
 @planted("parcels-not-remembered", removes="a leader accepts forwarded proposals at most once")
-def _parcels_not_remembered(stack: ExitStack) -> None:
-    replace(stack, Leading, "_was_taken", constant(False))
+def _batches_not_remembered(stack: ExitStack) -> None:
+    replace(stack, Sequencer, "_was_taken", constant(False))
 
 
 @planted(
@@ -87,14 +87,14 @@ def _parcels_not_remembered(stack: ExitStack) -> None:
     profile="begun-anew",
 )
 def _refuse_what_was_forgotten(stack: ExitStack) -> None:
-    replace(stack, Leading, "_is_certainly_not_taken", constant(True))
+    replace(stack, Sequencer, "_is_certainly_not_taken", constant(True))
 
 
 @planted(
     "parcels-sent-anew-too-soon",
     removes="proposals are sent again only after an entry of a later term is applied",
 )
-def _parcels_sent_anew_too_soon(stack: ExitStack) -> None:
+def _batches_sent_anew_too_soon(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
         def leader_changed(self: Replica) -> None:
             self._proposals.term_applied(self._engine.term)
@@ -114,8 +114,8 @@ def _expired_is_certain(stack: ExitStack) -> None:
         def expire(self: Proposals, now: float) -> None:
             for number in [
                 number
-                for number, parcel in self._sent.items()
-                if any(proposal.deadline <= now for proposal in parcel.proposals)
+                for number, batch in self._sent.items()
+                if any(proposal.deadline <= now for proposal in batch.proposals)
             ]:
                 self.refused(number)
             original(self, now)
@@ -205,10 +205,10 @@ def _no_grace(stack: ExitStack) -> None:
 @planted("cluster-time-jumps", removes="cluster time continues across a change of leader")
 def _cluster_time_jumps(stack: ExitStack) -> None:
     def make(original: Any) -> Any:
-        def begin(self: Leading) -> None:
+        def begin(self: Sequencer) -> None:
             original(self)
             self._clock_base_ms += 3_600_000
 
         return begin
 
-    replace(stack, Leading, "begin", make)
+    replace(stack, Sequencer, "begin", make)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
-from quorate.chaos.simulation.history import Attempt, History, Kind, Outcome
+from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import Dice, World
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
@@ -91,7 +91,7 @@ class Client(Caller):
         tag = f"{self.name}/{self._tags}"
         command = make(tag)
         node = node or self.pick()
-        attempt = self._begin(node, Kind.WRITE, command, tag)
+        attempt = self._begin(node, RequestKind.WRITE, command, tag)
         return await self._carry_out(attempt, node, lambda replica: replica.propose(command))
 
     async def write_until_known(
@@ -110,20 +110,20 @@ class Client(Caller):
             await self.rest(0.2)
         return attempt
 
-    async def read(self, query: Query[Any], *, kind: Kind = Kind.READ) -> Attempt:
+    async def read(self, query: Query[Any], *, kind: RequestKind = RequestKind.READ) -> Attempt:
         """Send a query to a random node."""
-        min_index = self.seen_index if kind is Kind.STALE else 0
+        min_index = self.seen_index if kind is RequestKind.STALE else 0
         node = self.pick()
         attempt = self._begin(node, kind, query, "")
         attempt.min_index = min_index
-        consistency = Consistency.LINEARIZABLE if kind is Kind.READ else Consistency.STALE
+        consistency = Consistency.LINEARIZABLE if kind is RequestKind.READ else Consistency.STALE
 
         async def operation(replica: Replica) -> Any:
             return await replica.read(query, consistency=consistency, min_index=min_index)
 
         return await self._carry_out(attempt, node, operation)
 
-    def _begin(self, node: SimulatedNode, kind: Kind, asked: Any, tag: str) -> Attempt:
+    def _begin(self, node: SimulatedNode, kind: RequestKind, asked: Any, tag: str) -> Attempt:
         attempt = Attempt(self.name, kind, node.name, asked, tag, self.world.now)
         self.history.attempts.append(attempt)
         return attempt
@@ -140,7 +140,7 @@ class Client(Caller):
         else:
             attempt.outcome = Outcome.OK
             attempt.index, attempt.term = value.index, value.term
-            attempt.value = value.reply if attempt.kind is Kind.WRITE else value.value
+            attempt.value = value.reply if attempt.kind is RequestKind.WRITE else value.value
             self.seen_index = max(self.seen_index, value.index)
         attempt.returned = self.world.now
         self.world.record(attempt.outcome.encode(), b"%d" % attempt.index)
@@ -191,7 +191,9 @@ class Submitter(Client):
             )
         )
         if self.dice.random() < 0.1:
-            await self.read(GetTask(tasks[0].id), kind=self.dice.choice((Kind.READ, Kind.STALE)))
+            await self.read(
+                GetTask(tasks[0].id), kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
+            )
 
     def _new_task(self) -> NewTask:
         self._tasks += 1
@@ -259,7 +261,9 @@ class Reader(Client):
     async def run(self) -> None:
         while True:
             await self.rest(self.pause_seconds)
-            await self.read(GetCounts(), kind=self.dice.choice((Kind.READ, Kind.STALE)))
+            await self.read(
+                GetCounts(), kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
+            )
 
 
 def tag_of(command: Command[Any]) -> str | None:

@@ -30,7 +30,7 @@ class Link(NamedTuple):
     split: float = 0.0  # The probability that a write arrives in two pieces.
 
 
-class Listener:
+class ListeningPort:
     """A listening port. It stands in for an `asyncio.Server`."""
 
     def __init__(
@@ -69,7 +69,7 @@ class Network:
         self.holding: dict[Stream, None] = {}
         self.observe: Observer | None = None
         self._connections: list[Connection] = []
-        self._listeners: dict[tuple[str, int], Listener] = {}
+        self._listeners: dict[tuple[str, int], ListeningPort] = {}
 
     # Event loops call these methods, through the protocol `event_loop.Sockets`.
 
@@ -77,7 +77,7 @@ class Network:
         address = (process.host, port)
         if self.listener(*address) is not None:
             raise OSError(98, f"port {port} of {process.host} is in use")
-        self._listeners[address] = Listener(self, process, factory, port)
+        self._listeners[address] = ListeningPort(self, process, factory, port)
         return cast("asyncio.Server", self._listeners[address])
 
     async def dial(
@@ -120,7 +120,7 @@ class Network:
         self,
         process: SimulatedLoop,
         factory: Callable[[], Any],
-        listener: Listener,
+        listener: ListeningPort,
         answered: asyncio.Future[End],
     ) -> None:
         if answered.done():
@@ -147,12 +147,12 @@ class Network:
         """Whether the direction from *source* to *target* is blocked."""
         return (source, target) in self.cuts
 
-    def listener(self, host: str, port: int) -> Listener | None:
+    def listener(self, host: str, port: int) -> ListeningPort | None:
         """The listener at this address, if its process is alive."""
         found = self._listeners.get((host, port))
         return None if found is None or found.process.is_dead else found
 
-    def forget(self, listener: Listener) -> None:
+    def forget(self, listener: ListeningPort) -> None:
         """Remove a closed listener."""
         if self._listeners.get(listener.address) is listener:
             del self._listeners[listener.address]
@@ -170,7 +170,8 @@ class Network:
             if not self.is_cut(stream.source, stream.target):
                 wait = self.dice.random() * RETRANSMIT_SECONDS
                 self.world.push(
-                    self.world.now + wait, Event(stream.receiver.process, stream.let_go, (), None)
+                    self.world.now + wait,
+                    Event(stream.receiver.process, stream.release_held, (), None),
                 )
 
     def process_died(self, process: SimulatedLoop) -> None:

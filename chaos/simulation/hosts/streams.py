@@ -13,7 +13,7 @@ from quorate.chaos.simulation.hosts.clock import Event
 from quorate.chaos.simulation.hosts.event_loop import SimulatedLoop
 
 if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.network import Listener, Network
+    from quorate.chaos.simulation.hosts.network import ListeningPort, Network
 
 # The size of the sender's and the receiver's kernel buffers. When they are full, the writer waits.
 SOCKET_BYTES = 1024 * 1024
@@ -23,7 +23,7 @@ SPLIT_SECONDS = 0.0005  # The delay between the two pieces of a split write.
 class Opening(NamedTuple):
     """The first item that the accepting side receives, when the connection is established."""
 
-    listener: Listener
+    listener: ListeningPort
 
 
 class Closing(NamedTuple):
@@ -107,7 +107,7 @@ class Stream:
             return
         self._take(item, number, sent_at)
 
-    def let_go(self) -> None:
+    def release_held(self) -> None:
         """If the link is no longer blocked, deliver the data that was held back."""
         if self._network.is_cut(self.source, self.target):
             return

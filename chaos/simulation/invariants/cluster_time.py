@@ -81,7 +81,7 @@ class HostClocks:
         )
 
 
-class Moment(NamedTuple):
+class AppliedAt(NamedTuple):
     """When an entry was applied, in real time and on the state machine's clock."""
 
     real_ms: int
@@ -93,7 +93,7 @@ class Timekeeping:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine  # The caller applies the log to this machine.
-        self._base: Moment | None = None  # When the first entry with a correct date was applied.
+        self._base: AppliedAt | None = None  # When the first entry with a correct date was applied.
         self._was_unknowable = False
         # The time since which a majority of the clocks has been correct.
         self._is_known_since_ms: int | None = None
@@ -128,7 +128,7 @@ class Timekeeping:
             )
         if self._base is None:
             if abs(self._late_ms) < TOLERANCE_MS:
-                self._base = Moment(real_ms, machine.wall_time_ms)
+                self._base = AppliedAt(real_ms, machine.wall_time_ms)
             return
         if -self._late_ms > TOLERANCE_MS:
             yield (
@@ -159,8 +159,8 @@ class ElapsedTime:
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._first: Moment | None = None  # The first entry at which a majority kept the time.
-        self._last: Moment | None = None
+        self._first: AppliedAt | None = None  # The first entry at which a majority kept the time.
+        self._last: AppliedAt | None = None
         self._was_timed = False  # Whether a majority has kept the time since the last entry.
         self._were_only_set_back = True
 
@@ -171,7 +171,7 @@ class ElapsedTime:
 
     def after(self, reading: Reading) -> Iterator[tuple[str, str]]:
         """Check the entry that the state machine has just applied."""
-        now = Moment(reading.real_ms, self._machine.wall_time_ms)
+        now = AppliedAt(reading.real_ms, self._machine.wall_time_ms)
         last, self._last = self._last, now
         is_knowable = self._was_timed or self._were_only_set_back
         # Until the clocks are corrected, nobody knows how long an outage that they hide was.

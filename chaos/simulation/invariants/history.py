@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.clients.clients import tag_of
-from quorate.chaos.simulation.history import Attempt, Kind, Outcome
+from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.queues import Answered, Promises
@@ -62,7 +62,9 @@ def judge_history(
     if holes:
         return [("the applied log has no gaps", f"no node applied entry {holes[0]}")]
     reads = [
-        each for each in attempts if each.kind is not Kind.WRITE and each.outcome is Outcome.OK
+        each
+        for each in attempts
+        if each.kind is not RequestKind.WRITE and each.outcome is Outcome.OK
     ]
     replayed = replay(ledger, reads)
     return [
@@ -173,7 +175,7 @@ def _writes(
 ) -> Iterator[Finding]:
     """Check that the log contains every acknowledged write, no failed write, and no duplicate."""
     for attempt in attempts:
-        if attempt.kind is not Kind.WRITE:
+        if attempt.kind is not RequestKind.WRITE:
             continue
         at = replayed.positions.get(attempt.tag, [])
         is_tagged = tag_of(attempt.asked) is not None
@@ -221,10 +223,10 @@ def _order(attempts: Sequence[Attempt]) -> Iterator[Finding]:
         highest.append(each if not highest or each.index > highest[-1].index else highest[-1])
     for each in done:
         before = bisect_left(moments, each.invoked)
-        if each.kind is Kind.STALE or before == 0:
+        if each.kind is RequestKind.STALE or before == 0:
             continue
         earlier = highest[before - 1]
-        is_write = each.kind is Kind.WRITE and earlier.kind is Kind.WRITE
+        is_write = each.kind is RequestKind.WRITE and earlier.kind is RequestKind.WRITE
         if each.index < earlier.index or (is_write and each.index == earlier.index):
             yield (
                 "linearizable",

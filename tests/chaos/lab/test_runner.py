@@ -13,7 +13,7 @@ from quorate.chaos.checkers.verdicts import Status, Verdict, broken, held, incon
 from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.cluster import Expectation
 from quorate.chaos.lab.history import Row, Type
-from quorate.chaos.lab.runner import Outcome, Place
+from quorate.chaos.lab.runner import ClusterSite, Outcome
 from quorate.cluster.state_machine.events import Event
 from tests.conftest import CommandLine
 
@@ -28,7 +28,7 @@ def outcome(
     return Outcome(
         sheet=SHEET,
         setting=SHEET.setting,
-        place=Place(),
+        place=ClusterSite(),
         verdicts={checker.name: held(1) for checker in CHECKERS} | dict(verdicts or {}),
         expectations=expectations,
         story=(),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.chaos.simulation.history import Attempt, Kind, Outcome
+from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.history import judge_history, replay
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
@@ -29,7 +29,7 @@ def ledger_of(*tags: str) -> dict[int, Applied]:
 
 
 def attempt(tag: str, outcome: Outcome, *, index: int = 0, at: float = 0.0) -> Attempt:
-    made = Attempt("client", Kind.WRITE, "node1", submit(tag), tag, at)
+    made = Attempt("client", RequestKind.WRITE, "node1", submit(tag), tag, at)
     made.outcome, made.index, made.term, made.returned = outcome, index, 1, at + 0.1
     reached = replay(ledger_of(tag), [])
     made.value = reached.replies[tag]
@@ -81,14 +81,14 @@ def test_a_later_write_with_a_lower_index_is_not_linearizable() -> None:
 
 def test_a_read_that_misses_what_was_acknowledged_before_it_is_not_linearizable() -> None:
     write = attempt("a", Outcome.OK, index=2, at=1.0)
-    read = Attempt("reader", Kind.READ, "node2", GetCounts(), "", 2.0)
+    read = Attempt("reader", RequestKind.READ, "node2", GetCounts(), "", 2.0)
     read.outcome, read.index, read.returned = Outcome.OK, 1, 2.1
 
     assert "linearizable" in rules(ledger_of("a"), write, read)
 
 
 def test_a_stale_read_below_what_was_asked_for_is_broken() -> None:
-    read = Attempt("reader", Kind.STALE, "node2", GetCounts(), "", 2.0, min_index=5)
+    read = Attempt("reader", RequestKind.STALE, "node2", GetCounts(), "", 2.0, min_index=5)
     read.outcome, read.index, read.returned = Outcome.OK, 1, 2.1
 
     assert "a client never reads older state" in rules(ledger_of("a"), read)

@@ -6,7 +6,7 @@ from itertools import combinations, pairwise
 
 import pytest
 
-from quorate.chaos.soak.schedule import KINDS, Kind, Planned, Role, Scope, draw
+from quorate.chaos.soak.schedule import KINDS, FaultKind, Planned, Role, Scope, draw
 
 HOUR = 3600.0
 BY_NAME = {kind.name: kind for kind in KINDS}
@@ -68,7 +68,7 @@ def test_a_fault_lasts_as_long_as_its_kind_may() -> None:
 
 
 def test_only_the_kinds_that_are_asked_for_are_drawn() -> None:
-    only = Kind("all killed", Scope.ALL, (Role.EVERYONE,), 1.0, 2.0)
+    only = FaultKind("all killed", Scope.ALL, (Role.EVERYONE,), 1.0, 2.0)
 
     assert {planned.kind for planned in draw(1, 60.0, [only])} == {"all killed"}
 

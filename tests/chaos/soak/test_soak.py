@@ -10,9 +10,9 @@ import pytest
 from quorate.chaos.checkers import CHECKERS, Evidence
 from quorate.chaos.checkers.evidence import Fault
 from quorate.chaos.checkers.verdicts import Status, broken, held, inconclusive
-from quorate.chaos.lab.cluster import Expectation, Told
+from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.history import Row, Type, read_rows
-from quorate.chaos.lab.runner import Place
+from quorate.chaos.lab.runner import ClusterSite
 from quorate.chaos.lab.setting import USUAL
 from quorate.chaos.report import page
 from quorate.chaos.report.record import of_soak
@@ -28,7 +28,7 @@ ROW = Row("client", "submit", {"id": "a"}, "r", 1.0, float("inf"), Type.INFO)
 
 @pytest.mark.search
 async def test_a_short_soak_holds(free_port: int) -> None:
-    place = Place(http_port=free_port, raft_port=free_port)
+    place = ClusterSite(http_port=free_port, raft_port=free_port)
 
     soaked = await soak(lambda _told: None, seconds=SECONDS, seed=SEED, place=place)
 
@@ -50,13 +50,13 @@ def soaked(
     return Soaked(
         seed=SEED,
         seconds=SECONDS,
-        place=Place(),
+        place=ClusterSite(),
         setting=USUAL,
         schedule=draw(SEED, SECONDS),
         left_out={},
         verdicts={checker.name: held(1) for checker in CHECKERS} | {"conservation": verdict},
         expectations=expectations,
-        story=[Told(1.0, "SIGKILL: node1")],
+        story=[OutputLine(1.0, "SIGKILL: node1")],
         evidence=Evidence(
             rows=[ROW], faults=[Fault("killed", "node1", 1.0, 2.0, {"processes ended": 1})]
         ),

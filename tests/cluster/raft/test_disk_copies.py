@@ -181,10 +181,10 @@ def test_an_older_copy_votes_as_if_it_had_the_newest_reported_log(node: Stand) -
 def test_an_older_copy_still_knows_it_after_a_restart(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
     memory = recall(storage, DISK, start="a")
-    memory.doubt(is_in_doubt=True)
+    memory.mark(is_unverified=True)
     disk_records.save(storage, memory.pack())
 
-    assert recall(storage, DISK, start="b").is_in_doubt
+    assert recall(storage, DISK, start="b").is_unverified
 
 
 def test_an_operator_can_end_the_wait_for_a_member(node: Stand) -> None:

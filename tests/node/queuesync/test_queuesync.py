@@ -20,8 +20,8 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.node import Coordinator, Worker
 from quorate.node.queuesync import CoordinatorUnreachable, QueryFailed, frames
 from quorate.node.queuesync import coordinator as coordinating
-from quorate.node.queuesync.frames import Frame, Kind
-from quorate.node.queuesync.leader import Leading
+from quorate.node.queuesync.frames import Frame, FrameKind
+from quorate.node.queuesync.leader import RequestDispatcher
 from quorate.node.queuesync.requests import Address
 
 HOST = "127.0.0.1"
@@ -234,7 +234,7 @@ def test_a_client_for_which_no_thread_can_be_had_is_asked_to_come_later(
         assert ask(coordinator, b"later") == b"LATER"
 
     assert told is not None
-    assert told.kind is Kind.LATER
+    assert told.kind is FrameKind.LATER
     assert b"can't start new thread" in told.content
 
 
@@ -244,10 +244,10 @@ def test_a_replicated_queue_that_breaks_stops_its_coordinator_and_is_told(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def broken(_leading: Leading) -> None:
+    async def broken(_dispatcher: RequestDispatcher) -> None:
         raise KeyError("what nobody foresaw")
 
-    monkeypatch.setattr(Leading, "run", broken)
+    monkeypatch.setattr(RequestDispatcher, "run", broken)
     peers = {"a": f"{HOST}:{free_port}"}
     coordinator = Echo(peers=peers, node_id="a", data_directory=tmp_path)
     coordinator.start()
@@ -261,7 +261,7 @@ def test_a_replicated_queue_that_breaks_stops_its_coordinator_and_is_told(
 
 
 def test_a_repeat_over_a_new_connection_is_the_same_request() -> None:
-    request = Frame(Kind.REQUEST, ID, b"once")
+    request = Frame(FrameKind.REQUEST, ID, b"once")
     with Echo() as coordinator:
         coordinator.gate.clear()
         with connected(coordinator) as lost:
@@ -272,13 +272,13 @@ def test_a_repeat_over_a_new_connection_is_the_same_request() -> None:
             coordinator.gate.set()
             answer = next_but_waiting(again)
 
-    assert answer == Frame(Kind.RESPONSE, request.id, b"ONCE")
+    assert answer == Frame(FrameKind.RESPONSE, request.id, b"ONCE")
     assert coordinator.handled == [b"once"]
 
 
 def test_a_handler_knows_who_asks() -> None:
     with Echo() as coordinator, connected(coordinator) as client:
-        frames.send(client, Frame(Kind.REQUEST, ID, b"who"))
+        frames.send(client, Frame(FrameKind.REQUEST, ID, b"who"))
         next_but_waiting(client)
 
         ((client_socket, client_address),) = coordinator.clients
@@ -289,21 +289,21 @@ def test_a_handler_knows_who_asks() -> None:
 
 def test_an_id_that_is_known_with_other_data_is_refused() -> None:
     with Echo() as coordinator, connected(coordinator) as client:
-        frames.send(client, Frame(Kind.REQUEST, ID, b"one"))
+        frames.send(client, Frame(FrameKind.REQUEST, ID, b"one"))
         next_but_waiting(client)
-        frames.send(client, Frame(Kind.REQUEST, ID, b"other"))
+        frames.send(client, Frame(FrameKind.REQUEST, ID, b"other"))
 
-        assert next_but_waiting(client).kind is Kind.REFUSED
+        assert next_but_waiting(client).kind is FrameKind.REFUSED
 
 
 def test_who_waits_for_a_turn_hears_that_the_coordinator_lives() -> None:
     with Echo() as coordinator, connected(coordinator) as client:
         coordinator.gate.clear()
-        frames.send(client, Frame(Kind.REQUEST, ID, b"long"))
+        frames.send(client, Frame(FrameKind.REQUEST, ID, b"long"))
         first = frames.receive(client, silence_seconds=10)
         coordinator.gate.set()
 
-        assert first == Frame(Kind.WAITING, ID)
+        assert first == Frame(FrameKind.WAITING, ID)
 
 
 @pytest.mark.parametrize(
@@ -312,7 +312,7 @@ def test_who_waits_for_a_turn_hears_that_the_coordinator_lives() -> None:
         b"GET / HTTP/1.1\r\n\r\n",
         pack(">I", 0xFFFFFFFF),
         pack(">IB16s", 17, 99, b""),
-        pack(">IB16s", 17, Kind.REQUEST, b""),
+        pack(">IB16s", 17, FrameKind.REQUEST, b""),
         b"\x00\x00",
     ],
     ids=["another protocol", "too long", "unknown kind", "no greeting", "cut short"],
@@ -471,5 +471,5 @@ def next_but_waiting(client: socket.socket) -> Frame:
     while True:
         frame = frames.receive(client, silence_seconds=10)
         assert frame is not None
-        if frame.kind is not Kind.WAITING:
+        if frame.kind is not FrameKind.WAITING:
             return frame

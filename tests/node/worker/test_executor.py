@@ -18,7 +18,7 @@ import pytest
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.node.worker import executor
 from quorate.node.worker.context import Context, GiveUp, NotStarted
-from quorate.node.worker.executor import Run
+from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.outcomes import (
     STOPPED,
     Completed,
@@ -95,7 +95,7 @@ class Begun:
     def __init__(self, handler, payload, progress=None, middleware=()):
         self.processes = Processes("test")
         self.ear = Ear()
-        self.run = Run(
+        self.run = HandlerRun(
             handler,
             {
                 "id": "a",
