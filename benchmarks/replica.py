@@ -38,7 +38,6 @@ from benchmarks.speeds import (
     measure_outstanding,
     measure_single,
 )
-from benchmarks.stock import STOCK_KEYS, measure_stock
 from quorate.cluster import compiled
 
 MACHINES = ("noop", "real")
@@ -58,7 +57,7 @@ MEASUREMENTS = (
     Measurement(("catch_up_s",), measure_catch_up),
     Measurement(("elections_in_10_minutes_of_load",), measure_elections_under_load),
 )
-KEYS = tuple(key for measurement in MEASUREMENTS for key in measurement.keys) + STOCK_KEYS
+KEYS = tuple(key for measurement in MEASUREMENTS for key in measurement.keys)
 
 
 def main() -> int:
@@ -88,9 +87,6 @@ async def _measure(
         for machine in machines:
             if keys.intersection(measurement.keys):
                 results[machine] |= await _run(measurement, machine, keys, effort)
-    if keys.intersection(STOCK_KEYS):
-        say("stock pysyncobj")
-        results["stock"] = await measure_stock(effort)
     shown = {
         name: {key: result.report() for key, result in found.items()}
         for name, found in results.items()

@@ -25,8 +25,6 @@ class Effort:
     away_seconds: float = 20.0
     idle_seconds: float = 10.0
     minutes: float = 10.0
-    stock_singles: int = 40
-    stock_outstanding: int = 20_000
     profile: Path | None = None  # Directory for profiles; profiling makes the results invalid.
 
 
@@ -42,8 +40,6 @@ QUICK = Effort(
     away_seconds=1.0,
     idle_seconds=0.5,
     minutes=0.02,
-    stock_singles=3,
-    stock_outstanding=200,
 )
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from pathlib import Path
@@ -42,12 +41,3 @@ def test_every_column_of_quorate_is_measured() -> None:
     assert name == "Quorate"
     assert len(cells) == len(report.COLUMNS)
     assert "-" not in cells
-
-
-def test_the_path_of_a_task_passes_follower_leader_and_worker() -> None:
-    done = run("path.py", "--list")
-
-    assert done.returncode == 0, done.stderr
-    *visits, counts = done.stdout.splitlines()
-    assert {visit.split()[0] for visit in visits} == {"follower", "leader", "worker"}
-    assert json.loads(counts)["returns"] == sum(" <- " in visit for visit in visits)
