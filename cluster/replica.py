@@ -25,7 +25,7 @@ from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
-from quorate.cluster.replication.leader import NOBODY, Sequencer
+from quorate.cluster.replication.leader import NOBODY, Planner, Sequencer
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.replication.membership_changes import MembershipChanges
@@ -103,8 +103,8 @@ class Replica:
             dispatch=self._dispatch_soon,
         )
         self._maintenance = self._open_maintenance()
-        self._schedule_planner = SchedulePlanner(
-            machine, sequencer=self._sequencer, clock=self._clock
+        self._planners: tuple[Planner, ...] = (
+            SchedulePlanner(machine, sequencer=self._sequencer, clock=self._clock),
         )
         self._proposals = Proposals(
             driver,
@@ -149,7 +149,8 @@ class Replica:
         await self._membership_changes.stop()
         self._proposals.stop()
         self._sequencer.stop()
-        self._schedule_planner.stop()
+        for planner in self._planners:
+            planner.stop()
         # Stop the driver first, because a message could start another snapshot transfer.
         await self._driver.stop()
         await self._snapshots.stop()
@@ -201,17 +202,20 @@ class Replica:
             self._leader_changed()
         if engine.is_serving != self._was_serving:
             self._was_serving = engine.is_serving
-            self._schedule_planner.stop()
+            for planner in self._planners:
+                planner.stop()
             if self._was_serving:
                 self._sequencer.begin()
-                self._schedule_planner.begin()
+                for planner in self._planners:
+                    planner.begin()
                 self._maintenance.begin()
                 self._next_checks_at = 0.0
         if self._loop.time() >= self._next_checks_at:
             self._check_regularly()
         if self._was_serving:
             self._sequencer.plan_tick()
-            self._schedule_planner.look()
+            for planner in self._planners:
+                planner.look()
 
     async def propose(
         self, command: Command[R], *, timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS

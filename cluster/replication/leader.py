@@ -20,7 +20,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from quorate.cluster import codec
 from quorate.cluster.clock import MajorityClock
@@ -54,6 +54,19 @@ class Duty(IntEnum):
     TIMERS = 1
     MAINTENANCE = 2
     SCHEDULES = 3
+
+
+class Planner(Protocol):
+    """Work that a feature does on the leader, outside the log, and proposes with `decide`."""
+
+    def begin(self) -> None:
+        """This node has become the leader."""
+
+    def look(self) -> None:
+        """Start any work that is due. The leader calls this often."""
+
+    def stop(self) -> None:
+        """Drop all work, because leadership has changed or the node stops."""
 
 
 class ForwardedBatch(NamedTuple):

@@ -8,71 +8,33 @@ from __future__ import annotations
 
 import atexit
 import weakref
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator
-from functools import wraps
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from types import TracebackType
 from typing import (
     TYPE_CHECKING,
     Any,
-    Concatenate,
     Generic,
     ParamSpec,
-    Protocol,
     Self,
     TypeVar,
     Unpack,
     overload,
 )
 
+from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import PATIENCE_SECONDS
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.portal import Portal
+from quorate.gateway.client.schedules import BlockingSchedules
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
 
-T = TypeVar("T")
-
-
 P = ParamSpec("P")
 R = TypeVar("R")
-
-
-class _Wrapper(Protocol):
-    """A blocking object that wraps an async one with the same methods."""
-
-    @property
-    def _original(self) -> Any: ...
-
-    @property
-    def _portal(self) -> Portal: ...
-
-
-def _blocking(
-    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[_Wrapper, P], T]:
-    """Turn an async method into one that blocks until it is done."""
-
-    @wraps(method)
-    def call(wrapper: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return wrapper._portal.run(method(wrapper._original, *args, **kwargs))
-
-    return call
-
-
-def _iterating(
-    method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]],
-) -> Callable[Concatenate[_Wrapper, P], Iterator[T]]:
-    """Turn an async generator method into one that returns a blocking iterator."""
-
-    @wraps(method)
-    def call(wrapper: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        return wrapper._portal.iterate(method(wrapper._original, *args, **kwargs))
-
-    return call
 
 
 class BlockingHandle(Generic[R]):
@@ -105,14 +67,14 @@ class BlockingHandle(Generic[R]):
         """Wait until the task has ended and return its result, as `Handle.result` does."""
         return self._portal.run(self._original.result(timeout=timeout))
 
-    ended = _blocking(Handle.ended)
-    task = _blocking(Handle.task)
-    status = _blocking(Handle.status)
-    cancel = _blocking(Handle.cancel)
-    retry = _blocking(Handle.retry)
+    ended = blocking(Handle.ended)
+    task = blocking(Handle.task)
+    status = blocking(Handle.status)
+    cancel = blocking(Handle.cancel)
+    retry = blocking(Handle.retry)
 
 
-class BlockingClient:
+class BlockingClient(BlockingSchedules):
     """`Client` with blocking methods. Threads can share a client, and a forked process can use it.
 
     In an async program, use `Client` instead: a `BlockingClient` would block the event loop.
@@ -202,56 +164,49 @@ class BlockingClient:
         """Return a handle for a task that was submitted earlier, as `Client.handle` does."""
         return self._wrap(Handle(self._original, task_id, returns=getattr(task, "returns", None)))
 
-    call = _blocking(Client.call)
-    task = _blocking(Client.task)
-    tasks = _iterating(Client.tasks)
-    tasks_page = _blocking(Client.tasks_page)
-    task_events = _blocking(Client.task_events)
-    cancel = _blocking(Client.cancel)
-    retry = _blocking(Client.retry)
-    failures = _blocking(Client.failures)
-    retry_tasks = _blocking(Client.retry_tasks)
-    cancel_tasks = _blocking(Client.cancel_tasks)
-    delete_tasks = _blocking(Client.delete_tasks)
-    count_tasks = _blocking(Client.count_tasks)
-    workers = _blocking(Client.workers)
-    worker = _blocking(Client.worker)
-    health = _blocking(Client.health)
-    cluster = _blocking(Client.cluster)
-    backup = _blocking(Client.backup)
-    events = _iterating(Client.events)
-    drain = _blocking(Client.drain)
-    queues = _blocking(Client.queues)
-    queue = _blocking(Client.queue)
-    pause_queue = _blocking(Client.pause_queue)
-    resume_queue = _blocking(Client.resume_queue)
-    purge_queue = _blocking(Client.purge_queue)
-    dead_letters_page = _blocking(Client.dead_letters_page)
-    dead_letters = _iterating(Client.dead_letters)
-    retry_dead_letter = _blocking(Client.retry_dead_letter)
-    delete_dead_letter = _blocking(Client.delete_dead_letter)
-    retry_dead_letters = _blocking(Client.retry_dead_letters)
-    operation = _blocking(Client.operation)
-    set_queue = _blocking(Client.set_queue)
-    set_limit = _blocking(Client.set_limit)
-    limits = _blocking(Client.limits)
-    limit = _blocking(Client.limit)
-    delete_limit = _blocking(Client.delete_limit)
-    put_schedule = _blocking(Client.put_schedule)
-    schedules = _blocking(Client.schedules)
-    schedule = _blocking(Client.schedule)
-    pause_schedule = _blocking(Client.pause_schedule)
-    resume_schedule = _blocking(Client.resume_schedule)
-    run_schedule = _blocking(Client.run_schedule)
-    delete_schedule = _blocking(Client.delete_schedule)
-    register = _blocking(Client.register)
-    lease = _blocking(Client.lease)
-    heartbeat = _blocking(Client.heartbeat)
-    complete = _blocking(Client.complete)
-    fail = _blocking(Client.fail)
-    release = _blocking(Client.release)
-    progress = _blocking(Client.progress)
-    leave = _blocking(Client.leave)
+    call = blocking(Client.call)
+    task = blocking(Client.task)
+    tasks = iterating(Client.tasks)
+    tasks_page = blocking(Client.tasks_page)
+    task_events = blocking(Client.task_events)
+    cancel = blocking(Client.cancel)
+    retry = blocking(Client.retry)
+    failures = blocking(Client.failures)
+    retry_tasks = blocking(Client.retry_tasks)
+    cancel_tasks = blocking(Client.cancel_tasks)
+    delete_tasks = blocking(Client.delete_tasks)
+    count_tasks = blocking(Client.count_tasks)
+    workers = blocking(Client.workers)
+    worker = blocking(Client.worker)
+    health = blocking(Client.health)
+    cluster = blocking(Client.cluster)
+    backup = blocking(Client.backup)
+    events = iterating(Client.events)
+    drain = blocking(Client.drain)
+    queues = blocking(Client.queues)
+    queue = blocking(Client.queue)
+    pause_queue = blocking(Client.pause_queue)
+    resume_queue = blocking(Client.resume_queue)
+    purge_queue = blocking(Client.purge_queue)
+    dead_letters_page = blocking(Client.dead_letters_page)
+    dead_letters = iterating(Client.dead_letters)
+    retry_dead_letter = blocking(Client.retry_dead_letter)
+    delete_dead_letter = blocking(Client.delete_dead_letter)
+    retry_dead_letters = blocking(Client.retry_dead_letters)
+    operation = blocking(Client.operation)
+    set_queue = blocking(Client.set_queue)
+    set_limit = blocking(Client.set_limit)
+    limits = blocking(Client.limits)
+    limit = blocking(Client.limit)
+    delete_limit = blocking(Client.delete_limit)
+    register = blocking(Client.register)
+    lease = blocking(Client.lease)
+    heartbeat = blocking(Client.heartbeat)
+    complete = blocking(Client.complete)
+    fail = blocking(Client.fail)
+    release = blocking(Client.release)
+    progress = blocking(Client.progress)
+    leave = blocking(Client.leave)
 
     def _wrap(self, handle: Handle[R]) -> BlockingHandle[R]:
         return BlockingHandle(handle, self)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypedDict, Unpack
 
+from quorate.gateway.client.blocking_methods import blocking
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission, requested
@@ -70,6 +71,18 @@ class Schedules(Calls):
     async def delete_schedule(self, name: str) -> None:
         """Delete a schedule. Tasks that the schedule has already submitted are kept."""
         await self.call("delete_schedule", {"name": name})
+
+
+class BlockingSchedules:
+    """The same operations, for `BlockingClient`."""
+
+    put_schedule = blocking(Schedules.put_schedule)
+    schedules = blocking(Schedules.schedules)
+    schedule = blocking(Schedules.schedule)
+    pause_schedule = blocking(Schedules.pause_schedule)
+    resume_schedule = blocking(Schedules.resume_schedule)
+    run_schedule = blocking(Schedules.run_schedule)
+    delete_schedule = blocking(Schedules.delete_schedule)
 
 
 def _task(submission: Submission[Any]) -> dict[str, Any]:

@@ -10,7 +10,6 @@ import contextlib
 import json
 import os
 import signal
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.node.local.demo import Demo, curl_commands
 from quorate.node.local.narration import Narrator, is_routine
+from quorate.node.local.schedules import apply_schedules
 from quorate.node.runtime import unless_set
 from quorate.node.signals import restart_signal, stop_signals
 
@@ -141,7 +141,7 @@ async def _live(
         urls=list(cluster.urls),
     )
     if settings.modules:
-        await _apply_schedules(settings.modules, cluster, narrator)
+        await apply_schedules(settings.modules, cluster, narrator)
     if settings.wants_demo and cluster.given_up:
         raise QuorateError(
             f"--demo needs all nodes, but these could not start: {', '.join(cluster.given_up)}"
@@ -167,31 +167,6 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
     for name in dead:
         narrator.say("restarting", f"Starting {name} again.", process=name)
         await (cluster.start_node if name in cluster.places else cluster.start_worker)(name)
-
-
-async def _apply_schedules(
-    modules: tuple[str, ...], cluster: LocalCluster, narrator: Narrator
-) -> None:
-    """Create the schedules defined in *modules*, using a subprocess to import the modules."""
-    command = ("-m", "quorate", "schedules", "apply", *modules, "--url", ",".join(cluster.urls))
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, *command, "--json"),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    try:
-        output, errors = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-    if process.returncode:
-        reason = errors.decode(errors="replace").strip()
-        narrator.say("schedules_failed", f"The schedules were not applied. {reason}")
-        return
-    rows = [json.loads(line) for line in output.splitlines()]
-    if rows:
-        names = ", ".join(f"{row['name']} ({row['change']})" for row in rows)
-        narrator.say("schedules", f"Schedules: {names}.", schedules=rows)
 
 
 async def _served_type(cluster: LocalCluster) -> str:

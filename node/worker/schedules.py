@@ -16,9 +16,17 @@ from quorate.gateway.client.schedules import ScheduleOptions
 from quorate.gateway.client.submissions import Submission
 from quorate.node.worker.context import NotStarted
 from quorate.node.worker.handlers import load_handlers
-from quorate.node.worker.tasks import Handler, HandlerSchedule
+from quorate.node.worker.tasks import Handler
 
 H = TypeVar("H", bound=Handler[..., Any])
+
+
+class HandlerSchedule(NamedTuple):
+    """A schedule that `@schedule` defines."""
+
+    name: str
+    arguments: Mapping[str, Any]  # The arguments of the handler, by name.
+    options: ScheduleOptions
 
 
 def schedule(

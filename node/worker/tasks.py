@@ -15,7 +15,6 @@ from typing import (
     Any,
     Concatenate,
     Generic,
-    NamedTuple,
     ParamSpec,
     Protocol,
     Self,
@@ -45,8 +44,8 @@ from quorate.gateway.wire.values import plain, simplified
 from quorate.node.worker.context import Context, NotStarted
 
 if TYPE_CHECKING:
-    from quorate.gateway.client.schedules import ScheduleOptions
     from quorate.gateway.client.sendable import Sendable
+    from quorate.node.worker.schedules import HandlerSchedule
 
 
 def kept(value: Any) -> Any:
@@ -87,14 +86,6 @@ R = TypeVar("R")
 Result = TypeVar("Result", bound="Sendable")
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
-
-
-class HandlerSchedule(NamedTuple):
-    """A schedule that `@schedule` defines."""
-
-    name: str
-    arguments: Mapping[str, Any]  # The arguments of the handler, by name.
-    options: ScheduleOptions
 
 
 class Handler(Generic[P, R]):
