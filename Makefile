@@ -52,9 +52,9 @@ check: $(VENV)/.for-development ## Check lint rules, formatting and types
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 
-bench: $(VENV)/.for-development ## Measure the replica with 1 and with 100 writes at a time, and compare with the targets
-	@scripts/timed 'make bench' $(bin)/python benchmarks/replica.py --json \
-		--only fdatasync_p50_ms single_p50_ms outstanding_100_per_second
+bench: $(VENV)/.for-development ## Measure how fast tasks are submitted and run, and compare with the targets
+	@scripts/timed 'make bench' $(bin)/python benchmarks/tasks.py --json \
+		--only submit_sdk_64_per_second drain_tasks_per_second
 
 compiled: $(VENV)/.for-development ## Compile the busiest modules; needs a C compiler
 	@scripts/make-venv '$(VENV)' '.[dev]' '$(PYTHON)' compiled

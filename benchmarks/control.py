@@ -12,7 +12,6 @@ import asyncio
 import itertools
 import json
 import os
-import signal
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -63,11 +62,6 @@ class Process:
         """The process id."""
         return self._process.pid
 
-    @property
-    def is_running(self) -> bool:
-        """Whether the process is still alive. A frozen process counts as running."""
-        return self._process.returncode is None
-
     async def ask(self, op: str, **arguments: Any) -> Any:
         """Run the operation *op* in the process and return its result.
 
@@ -86,18 +80,6 @@ class Process:
             return await future
         finally:
             self._waiting.pop(number, None)
-
-    def cpu_seconds(self) -> float:
-        """Processor time of all threads so far, with a resolution of 10 ms."""
-        return cpu_seconds_of(self.pid)
-
-    def freeze(self) -> None:
-        """Freeze the process with SIGSTOP until `thaw`; its connections stay open."""
-        self._process.send_signal(signal.SIGSTOP)
-
-    def thaw(self) -> None:
-        """Let a frozen process continue."""
-        self._process.send_signal(signal.SIGCONT)
 
     async def kill(self) -> None:
         """Kill the process with SIGKILL and wait for it to end."""
@@ -120,23 +102,6 @@ class Process:
         for future in self._waiting.values():
             if not future.done():
                 future.set_exception(ProcessGone(f"process {self.pid} ended"))
-
-
-def cpu_seconds_of(pid: int) -> float:
-    """Processor time of all threads of a process so far, with a resolution of 10 ms."""
-    content = Path(f"/proc/{pid}/stat").read_text()
-    fields = content.rpartition(")")[2].split()
-    ticks = int(fields[11]) + int(fields[12])  # utime and stime, proc(5).
-    return ticks / os.sysconf("SC_CLK_TCK")
-
-
-def has_children(pid: int) -> bool:
-    """Whether a process has child processes. A node has a child while it writes a snapshot."""
-    for file in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError):  # The process may have exited since /proc was listed.
-            if int(file.read_text().rpartition(")")[2].split()[1]) == pid:
-                return True
-    return False
 
 
 async def serve(operations: Mapping[str, Operation]) -> None:

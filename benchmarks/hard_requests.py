@@ -26,7 +26,7 @@ from typing import Any
 import aiohttp
 import msgpack
 
-from benchmarks.replica_cluster import free_ports
+from benchmarks.host import free_ports
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway import Client

@@ -30,7 +30,7 @@ import aiohttp
 import uvloop
 
 from benchmarks.control import Process
-from benchmarks.replica_cluster import free_ports, scratch_directory
+from benchmarks.host import free_ports, scratch_directory
 from benchmarks.results import Result, Results, say
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 

@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 import uvloop
 
 from benchmarks.control import serve, settings
-from benchmarks.waits import Waits
 from quorate.gateway import Client, Submission
 from quorate.gateway.wire.ids import new_id
 
@@ -218,26 +217,27 @@ async def _timed(work: Iterator[Work], outstanding: int) -> dict[str, Any]:
     """Run and time all calls in *work*, with *outstanding* calls in flight at a time."""
     ready = list(work)
     shared = iter(ready)
-    waits = Waits()
+    waits: list[float] = []
 
     async def run() -> None:
         for each in shared:
             begun = time.perf_counter()
             await each()
-            waits.add(time.perf_counter() - begun)
+            waits.append(time.perf_counter() - begun)
 
     gc.collect()
     gc.freeze()
     start, cpu_start = time.monotonic(), time.process_time()
     await asyncio.gather(*(run() for _ in range(outstanding)))
     seconds = time.monotonic() - start
+    waits_ms = _milliseconds(waits)
     return {
         "operations": len(ready),
         "seconds": seconds,
         "cpu_seconds": time.process_time() - cpu_start,
         "per_second": len(ready) / seconds,
-        "p50_ms": waits.percentile_ms(50),
-        "p99_ms": waits.percentile_ms(99),
+        "p50_ms": waits_ms["p50"],
+        "p99_ms": waits_ms["p99"],
     }
 
 

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import Any, NamedTuple
+from typing import Any
 
-from benchmarks.control import Process, cpu_seconds_of, has_children
-from benchmarks.replica_cluster import free_ports, scratch_directory
+from benchmarks.control import Process
+from benchmarks.host import (
+    cpu_seconds_of,
+    fdatasync_p50_ms,
+    free_ports,
+    has_children,
+    scratch_directory,
+)
+from benchmarks.program import Measurement
 from benchmarks.results import Result, Results, rounded
-from benchmarks.speeds import fdatasync_p50_ms
 from quorate.gateway import Client
 from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
@@ -236,20 +242,12 @@ def _disk(effort: TaskEffort, built: TaskCluster) -> float:
     return round(fdatasync_p50_ms(built.cluster.settings.data, effort.appends), 4)
 
 
-class TaskMeasurement(NamedTuple):
-    """One measurement: `run` returns a result for each of `keys`."""
-
-    keys: tuple[str, ...]
-    run: Callable[[TaskEffort], Awaitable[Results]]
-
-
 MEASUREMENTS = (
-    TaskMeasurement(("cold_start_s",), measure_cold_start),
-    TaskMeasurement(("submit_sdk_64_per_second",), measure_submit_sdk),
-    TaskMeasurement(("submit_http_64_per_second",), measure_submit_http),
-    TaskMeasurement(("batch_500_tasks_per_second",), measure_batches),
-    TaskMeasurement(("drain_tasks_per_second",), measure_drain),
-    TaskMeasurement(("scale_up_ratio",), measure_scale_up),
-    TaskMeasurement(("start_p50_ms", "start_p99_ms", "result_p50_ms"), measure_latencies),
+    Measurement(("cold_start_s",), measure_cold_start),
+    Measurement(("submit_sdk_64_per_second",), measure_submit_sdk),
+    Measurement(("submit_http_64_per_second",), measure_submit_http),
+    Measurement(("batch_500_tasks_per_second",), measure_batches),
+    Measurement(("drain_tasks_per_second",), measure_drain),
+    Measurement(("scale_up_ratio",), measure_scale_up),
+    Measurement(("start_p50_ms", "start_p99_ms", "result_p50_ms"), measure_latencies),
 )
-KEYS = tuple(key for measurement in MEASUREMENTS for key in measurement.keys)
