@@ -56,7 +56,8 @@ def _code(reply: object) -> object:
 
 def _fields(names: str) -> Callable[[Any], Any]:
     """Make the function that returns a tuple of the fields with these space-separated names."""
-    values = attrgetter(*names.split())
+    # Without the annotation, compiled code would insist on a tuple even for a single name.
+    values: Callable[[Any], Any] = attrgetter(*names.split())
     return values if " " in names else lambda record: (values(record),)
 
 
