@@ -136,6 +136,7 @@ def test_a_page_has_fewer_workers_if_they_have_many_types(driver):
     assert (len(page.workers), page.next is None) == (3, False)
 
 
+@sources_only
 def test_a_step_unpacks_no_payload_to_learn_whether_more_tasks_follow(driver):
     def steps_of_search():
         with counting_steps() as steps:
