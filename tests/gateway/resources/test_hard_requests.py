@@ -11,12 +11,19 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.connection import Connection
 from quorate.gateway.client.errors import InvalidRequest
 from quorate.gateway.schema import field_types
+from quorate.gateway.server import time_slices
 from quorate.gateway.wire.offload import free_gradually, run_on_thread
 from tests.steps import counting_steps
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 STEPS_MAX = 60_000
+
+
+@pytest.fixture
+def no_time(monkeypatch):
+    """The time of an iteration is up after its first step, however fast the host is."""
+    monkeypatch.setattr(time_slices, "SECONDS_MAX", -1)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +139,7 @@ async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
     assert steps.most_in_one_turn < 10_000
 
 
-@pytest.mark.usefixtures("http")
+@pytest.mark.usefixtures("http", "no_time")
 @pytest.mark.parametrize(
     ("name", "more"), [("tasks", {}), ("failures", {}), ("delete_tasks", {"dry_run": True})]
 )
@@ -160,7 +167,7 @@ async def test_searches_of_one_message_do_not_all_start_in_one_turn(url, name, m
     assert ten < 3 * one
 
 
-@pytest.mark.usefixtures("http")
+@pytest.mark.usefixtures("http", "no_time")
 async def test_a_long_page_of_the_log_is_written_in_several_turns(url) -> None:
     async with Client(url) as client:
         for number in range(300):
