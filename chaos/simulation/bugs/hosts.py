@@ -12,7 +12,10 @@ from quorate.cluster.raft.disk_copies import DiskComparison
 from quorate.cluster.raft.disk_exchange import DiskExchange
 from quorate.cluster.raft.disk_records import Memory
 from quorate.cluster.raft.disk_speed import DiskSpeed
+from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.peer_clock import Measured
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.stopwatch import Stopwatch
 from quorate.cluster.transport.wire import Greeting
 
@@ -101,6 +104,24 @@ def _hidden_outages_lost(stack: ExitStack) -> None:
 @planted("sleep-not-counted", removes="delays run on while the hosts sleep", profile=_CORRECTED)
 def _sleep_not_counted(stack: ExitStack) -> None:
     replace(stack, Stopwatch, "slept_ms", lambda _original: property(lambda _stopwatch: 0))
+
+
+@planted(
+    "handled-moments-missed",
+    removes="after the clocks are corrected, schedules do not catch up on what they have handled",
+    profile=_CORRECTED,
+)
+def _handled_moments_missed(stack: ExitStack) -> None:
+    replace(stack, Schedules, "calendar_restored", constant(None))
+
+
+@planted(
+    "past-dates-are-delays",
+    removes="a past `run_at` stays a date while the calendar is ahead of wall time",
+    profile=_CORRECTED,
+)
+def _past_dates_are_delays(stack: ExitStack) -> None:
+    replace(stack, calendar, "PAST_DATES_FROM", lambda version: version + 100)
 
 
 _PROFILE = "older-copies"
@@ -220,3 +241,18 @@ def _slow_leader_stays(stack: ExitStack) -> None:
 )
 def _slow_leaders_take_turns(stack: ExitStack) -> None:
     replace(stack, disk_speed, "SLOWER_FACTOR", lambda _original: 0)
+
+
+@planted(
+    "transfer-waits-for-disk",
+    removes="a leader that transfers leadership does not wait for its own disk",
+    profile="slow-leader",
+)
+def _transfer_waits_for_disk(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def send(self: Driver, peer: str, message: Any, *, is_urgent: bool) -> None:
+            original(self, peer, message, is_urgent=is_urgent and message["type"] != "campaign")
+
+        return send
+
+    replace(stack, Driver, "send", make)

@@ -149,7 +149,7 @@ class Judge:
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self._outvoting = Outvoting()
-        self._slow_leaders = SlowLeaders(self.calm, network.usual.latency[1])
+        self._slow_leaders = SlowLeaders(world, self.calm, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
         self._leads: dict[str, int] = {}  # Current leaders, with their terms.

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
+from quorate.cluster.state_machine.calendar import SET_BACK_MS_MIN, SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -31,6 +32,9 @@ Finding = tuple[str, str]  # The violated rule, and a description of the violati
 
 ON_TIME_MS = 10_000  # A scheduled task counts as on time if it is at most this late.
 SLACK_MS = 5_000  # While there is a leader, a schedule may fall behind by at most this much.
+# A schedule may miss this much more time than has passed, because a backlog may have had another
+# interval. The clocks are set back by twice as much or more.
+MISSED_SLACK_MS = 1_800_000
 
 
 @dataclass(slots=True)
@@ -58,6 +62,32 @@ class _Followed:
         return moment_ms // self.every_ms - self.start_ms // self.every_ms
 
 
+class _MissableTime:
+    """The most time that a schedule can have missed: wall time, and the calendar's jumps forward.
+
+    A jump that undoes all jumps back counts only as far as it goes beyond them.
+    """
+
+    def __init__(self, machine: StateMachine) -> None:
+        self.total_ms = 0
+        self._machine = machine
+        self._wall_ms = machine.wall_time_ms
+        self._offset_ms = machine.calendar_offset_ms
+        self._origin_ms = self._offset_ms  # The offset before the latest jumps back.
+
+    def advance(self, version: int) -> None:
+        """Count the newest entry, which was applied under this state machine *version*."""
+        wall_ms, offset_ms = self._machine.wall_time_ms, self._machine.calendar_offset_ms
+        if self._wall_ms:
+            self.total_ms += wall_ms - self._wall_ms
+        if offset_ms > self._offset_ms:
+            is_undone = self._origin_ms - offset_ms < SET_BACK_MS_MIN
+            self.total_ms += max(0, offset_ms - (self._origin_ms if is_undone else self._offset_ms))
+        if offset_ms > self._offset_ms or version < SET_BACKS_FROM:
+            self._origin_ms = offset_ms
+        self._wall_ms, self._offset_ms = wall_ms, offset_ms
+
+
 class SchedulePromises:
     """Tracks all schedules and their unfinished tasks."""
 
@@ -68,6 +98,7 @@ class SchedulePromises:
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
         self._going = GoingRuns()
+        self._missable = _MissableTime(machine)
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
@@ -86,6 +117,7 @@ class SchedulePromises:
             if isinstance(command, RunSchedule) and isinstance(reply, SubmittedTask)
         }
         self._hear(command for command, _ in answered)
+        self._missable.advance(self._version)
         skips: Counter[str] = Counter()
         self._going.begin_entry(self._machine.state, [command for command, _ in answered])
         for event in events:
@@ -96,7 +128,7 @@ class SchedulePromises:
                 self._changed(event.schedule, put.popleft())
                 skips.pop(event.schedule, None)
             elif event.task_id is None:
-                self._happened(event, event.schedule)
+                yield from self._happened(event, event.schedule)
                 if event.kind == "schedule_skipped" and self._has_backlog(event.schedule):
                     skips[event.schedule] += 1
             else:
@@ -139,7 +171,7 @@ class SchedulePromises:
         known.had_backlog |= self._has_backlog(name)
         known.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
-    def _happened(self, event: Event, name: str) -> None:
+    def _happened(self, event: Event, name: str) -> Iterator[Finding]:
         """Record an event that concerns the schedule rather than one of its tasks."""
         if event.kind == "schedule_deleted":
             del self._followed[name]
@@ -151,7 +183,14 @@ class SchedulePromises:
         elif event.kind == "schedule_skipped":
             followed.done += 1
         elif event.kind == "schedule_missed":
-            followed.done += int((event.error or "").partition(" ")[0])
+            count = int((event.error or "").partition(" ")[0])
+            followed.done += count
+            missed_ms, passed_ms = count * followed.every_ms, self._missable.total_ms
+            if missed_ms > passed_ms + MISSED_SLACK_MS:
+                yield (
+                    "a schedule misses only time that has passed",
+                    f"{name} missed {missed_ms} ms of {passed_ms} ms",
+                )
 
     def _submitted(self, name: str, task_id: str) -> Iterator[Finding]:
         """Check a task that the schedule *name* has submitted."""

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.invariants.leader_stability import Calm
 
 if TYPE_CHECKING:
@@ -19,6 +20,10 @@ SLOWER_FACTOR = 10  # A leader must give way if it is this much slower than a ma
 # It may first spend this many writes, and this long in writes, to find that out.
 WRITES_MAX = 5
 SECONDS_MAX = 5.0
+# A transfer to fast members that have the whole log takes at most this share of one slow write.
+TRANSFER_SHARE_MAX = 0.75
+TIMED_WRITE_SECONDS = 0.25  # With faster writes, ticks are too rare to check that.
+TICK_SECONDS_MAX = 0.05  # A longer time between two ticks means that the process was frozen.
 
 
 @dataclass(slots=True)
@@ -31,12 +36,16 @@ class _Leadership:
     sync_seconds: float = 0.0  # The least time that the node's last write took.
     slow_writes: int = 0  # Such writes in a row while a healthy majority was much faster.
     was_slower: bool = False  # Whether a majority's disks were faster at any time.
+    ticked_at: float = 0.0
+    is_transferring: bool = False  # Whether a transfer because of the disk is in progress.
+    waited_seconds: float = 0.0  # For how long nothing has stood in the way of that transfer.
 
 
 class SlowLeaders:
     """Follows each leader's writes."""
 
-    def __init__(self, calm: Calm, latency_seconds: float) -> None:
+    def __init__(self, world: World, calm: Calm, latency_seconds: float) -> None:
+        self._world = world
         self._calm = calm
         self._latency_seconds = latency_seconds
         self._leaders: dict[str, _Leadership] = {}
@@ -55,11 +64,13 @@ class SlowLeaders:
                 "a leader gives way only to faster disks",
                 f"{leader.name} began a transfer, but no majority has faster disks",
             )
+        known.is_transferring |= transfers > known.transfers
         known.transfers = transfers
         low, high = leader.host.disk.sync_seconds
         others = [n for n in nodes if n is not leader and engine.configuration.member(n.name)]
         needed = engine.configuration.votes_needed
         known.was_slower |= sum(high > 2 * n.host.disk.sync_seconds[0] for n in others) >= needed
+        yield from self._check_transfer(leader, others, known)
         if engine.log.durable_index == known.durable_index:
             return
         known.durable_index = engine.log.durable_index
@@ -72,6 +83,28 @@ class SlowLeaders:
             yield (
                 "a leader with a slow disk gives way",
                 f"{leader.name} still leads after {known.slow_writes} writes of {low:g} s or more",
+            )
+
+    def _check_transfer(
+        self, leader: SimulatedNode, others: Sequence[SimulatedNode], known: _Leadership
+    ) -> Iterator[tuple[str, str]]:
+        """Check that a transfer ends sooner than a write of the *leader* could."""
+        assert leader.replica is not None
+        engine, low = leader.replica.engine, leader.host.disk.sync_seconds[0]
+        now = self._world.now
+        seconds, known.ticked_at = min(now - known.ticked_at, TICK_SECONDS_MAX), now
+        known.is_transferring &= not engine.is_serving
+        is_unhindered = (
+            known.is_transferring
+            and low >= TIMED_WRITE_SECONDS
+            and self._count_fast(leader, others) == len(engine.configuration.members) - 1
+            and all(engine.match_index(node.name) == engine.log.last_index for node in others)
+        )
+        known.waited_seconds = known.waited_seconds + seconds if is_unhindered else 0.0
+        if known.waited_seconds > TRANSFER_SHARE_MAX * low:
+            yield (
+                "a transfer does not wait for the slow disk",
+                f"{leader.name} still leads after {known.waited_seconds:.2f} s of its transfer",
             )
 
     def _count_fast(self, leader: SimulatedNode, others: Sequence[SimulatedNode]) -> int:

@@ -17,10 +17,12 @@ PROFILED = (
     "commit-of-an-earlier-term",
     "corrections-are-time",
     "damage-is-cut",
+    "handled-moments-missed",
     "hidden-outages-lost",
     "no-stickiness",
     "one-step-backtracking",
     "parcels-of-another-term",
+    "past-dates-are-delays",
     "read-back-is-durable",
     "read-without-a-round",
     "set-backs-forgotten",
@@ -30,6 +32,7 @@ PROFILED = (
     "slow-leaders-take-turns",
     "snapshot-commits-the-log",
     "time-not-handed-over",
+    "transfer-waits-for-disk",
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft

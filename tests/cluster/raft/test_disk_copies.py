@@ -10,6 +10,7 @@ import pytest
 
 from quorate.cluster.errors import WireError
 from quorate.cluster.raft import disk_records
+from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.raft.disk_records import (
     NOWHERE,
     DiskRecord,
@@ -194,6 +195,16 @@ def test_an_operator_can_end_the_wait_for_a_member(node: Stand) -> None:
 
     assert not asks_for_a_vote(node, term=node.engine.term + 1, log_index=8)
     assert asks_for_a_vote(node, term=node.engine.term + 1, log_index=9)
+
+
+def test_the_terms_that_only_the_missing_member_may_know_are_skipped(node: Stand) -> None:
+    tell(node, Held(1, 1, 20), by="node3")
+    node.passes(10.0)  # The node gives up on its leader.
+    term = node.engine.term
+
+    node.engine.continue_without("node2")
+
+    assert node.engine.term == term + SKIPPED_TERMS
 
 
 def test_an_order_to_continue_does_not_count_for_a_later_wait(node: Stand) -> None:
