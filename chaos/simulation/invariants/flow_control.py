@@ -240,7 +240,7 @@ class FlowPromises:
                 )
             if is_certain and rate is not None and not self._is_in_time(limit, rate, now_ms):
                 yield "no rate is exceeded", f"{task.id} started too early for {limit}"
-            if rate is not None:
+            if is_certain and rate is not None:  # The rate may have been set after this start.
                 self._starts[limit] += [now_ms] * units
         self._running[task.id] = task
 
