@@ -38,7 +38,7 @@ SIMULATED_SEEDS = 40  # In one job.
 SOAK_MINUTES = 2
 ENDING_SECONDS = 20.0  # An interrupted job has this long to undo its faults and stop its clusters.
 PR_SET_CHILD_SUBREAPER = 36
-# The crash tests that make random choices, and the sizes of their long runs.
+# The files of crash tests, and the sizes of their long runs.
 CRASHES = {
     "kills": {"QUORATE_TEST_KILLS": "40"},
     "power_cuts": {"QUORATE_TEST_POWER_CUTS": "10"},
@@ -46,6 +46,10 @@ CRASHES = {
     "damage": {"QUORATE_TEST_DAMAGES": "100"},
     "older_copies": {},
     "hostile_bytes": {},
+    "wrong_clocks": {},
+    "slow_disks": {},
+    "disks_in_use": {},
+    "forms": {},
 }
 
 
@@ -87,7 +91,9 @@ def soaks(dice: random.Random) -> Iterator[Job]:
 
 def crashes(dice: random.Random) -> Iterator[Job]:
     for name in cycle(dice.sample(sorted(CRASHES), len(CRASHES))):
-        yield _pytest(dice, f"tests/crash/test_{name}.py", **CRASHES[name])
+        yield _pytest(
+            dice, f"tests/crash/test_{name}.py", "--suite=quick,slow,search", **CRASHES[name]
+        )
 
 
 def properties(dice: random.Random) -> Iterator[Job]:
@@ -101,8 +107,8 @@ def experiments(dice: random.Random) -> Iterator[Job]:
 
 
 def hunts(dice: random.Random) -> Iterator[Job]:
-    """The hunts for planted bugs, and all other tests that are marked `search`."""
-    return _marked(dice, "--ignore=tests/chaos/test_experiments.py")
+    """The hunts for planted bugs, and the tests marked `search` that no other kind runs."""
+    return _marked(dice, "--ignore=tests/chaos/test_experiments.py", "--ignore=tests/crash")
 
 
 KINDS = {
@@ -115,9 +121,9 @@ KINDS = {
 }
 
 
-def _marked(dice: random.Random, where: str) -> Iterator[Job]:
+def _marked(dice: random.Random, *where: str) -> Iterator[Job]:
     """The tests of the suite `search` in a random order, so that short searches differ."""
-    tests = _collect("--suite=search", where)
+    tests = _collect("--suite=search", *where)
     # Cases that differ only in a number are quick, so they run together.
     tests = sorted({re.sub(r"\[\d+\]$", "", test) for test in tests})
     for test in cycle(dice.sample(tests, len(tests))):

@@ -23,6 +23,11 @@ FOLDERS = {
 }
 
 
+def one_in_gate(first, *others):
+    """The cases of a long test. All but the first belong to the suite `search`."""
+    return [first, *(pytest.param(each, marks=pytest.mark.search) for each in others)]
+
+
 def pytest_addoption(parser):
     parser.addoption(
         "--suite",

@@ -17,7 +17,7 @@ from tests.conftest import CommandLine
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
     start_cluster: StartCluster, command_line: CommandLine, tmp_path: Path, free_port: int
 ) -> None:

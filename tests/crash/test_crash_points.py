@@ -45,7 +45,7 @@ def named_points() -> list[str]:
     return sorted({name for text in texts for name in _CALL.findall(text)})
 
 
-TRIED = drawn(named_points(), variable="QUORATE_TEST_CRASH_POINTS", default=8)
+TRIED = drawn(named_points(), variable="QUORATE_TEST_CRASH_POINTS", default=3)
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")

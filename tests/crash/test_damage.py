@@ -26,6 +26,7 @@ from tests.crash.disks import SmallDisk, why_not
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.crash.syncs import failing_sync
+from tests.suites import one_in_gate
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -113,7 +114,7 @@ REFUSED: dict[str, Damage] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("damage", drawn(REFUSED, variable="QUORATE_TEST_DAMAGES", default=5))
+@pytest.mark.parametrize("damage", drawn(REFUSED, variable="QUORATE_TEST_DAMAGES", default=2))
 async def test_a_node_refuses_a_damaged_file_and_its_advice_brings_it_back(
     ledger: Ledger, damage: str, report: Report
 ) -> None:
@@ -238,7 +239,7 @@ async def test_a_full_disk_stops_the_node_and_room_brings_it_back(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("role", one_in_gate("leader", "follower"))
 async def test_a_failed_sync_stops_the_node_at_once(
     ledger: Ledger, role: str, report: Report
 ) -> None:

@@ -12,6 +12,7 @@ from tests.crash.conftest import MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.ports import HOST, next_port
+from tests.suites import one_in_gate
 
 BEFORE, AFTER = 40, 200  # Acknowledged tasks before and after the copy.
 
@@ -105,7 +106,7 @@ async def start_a_copy(nodes: Nodes, name: str) -> Nodes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["node1", "node3"])
+@pytest.mark.parametrize("name", one_in_gate("node1", "node3"))
 async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     make_nodes: MakeNodes, seed: int, name: str
 ) -> None:

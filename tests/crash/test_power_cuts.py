@@ -79,7 +79,7 @@ async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_al
     report(f"{POWER_CUTS} power cuts, {taken} snapshots; {ledger.summary()}")
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_a_node_that_forgets_to_sync_is_found_out(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash.syncs import slow_syncs
+from tests.suites import one_in_gate
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +69,7 @@ async def writing(tmp_path, free_port):
         await asyncio.gather(*writers, return_exceptions=True)
 
 
-@pytest.mark.parametrize("seconds", [1.0, 4.5])
+@pytest.mark.parametrize("seconds", one_in_gate(1.0, 4.5))
 async def test_a_leader_with_a_slow_disk_gives_way(writing, seconds, report, tmp_path):
     slow = writing.leader
     before = await writing.rate(300)

@@ -12,6 +12,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash import wrong_clock_node
+from tests.suites import one_in_gate
 
 DAY_SECONDS = 86_400
 
@@ -56,7 +57,7 @@ async def lead_for_one_write(cluster, name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("calendars", ["+600s", "+2d", "-2d"], indirect=True)
+@pytest.mark.parametrize("calendars", one_in_gate("+2d", "+600s", "-2d"), indirect=True)
 async def test_delays_dates_and_results_outlast_a_leader_with_a_wrong_clock(cluster):
     async with Client(cluster.urls) as client:
         done = await client.submit("echo", "kept", idempotency_key="order-1")
@@ -162,7 +163,7 @@ async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", one_in_gate(3, 1))
 async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts, nodes):
     async with hosts(nodes, error_seconds=-2 * DAY_SECONDS) as behind:
         if nodes > 1:

@@ -10,7 +10,7 @@ from quorate.chaos.simulation import campaign
 from quorate.chaos.simulation.campaign import Terms, reports
 
 
-@pytest.mark.slow
+@pytest.mark.search
 def test_a_process_is_replaced_after_so_many_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "SEEDS_A_PROCESS", 1)
 

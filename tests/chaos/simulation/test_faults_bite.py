@@ -178,7 +178,7 @@ def test_a_hand_over_to_a_frozen_node_costs_a_moment_and_no_write() -> None:
     ] == []
 
 
-@pytest.mark.slow
+@pytest.mark.search
 def test_stewards_steer_all_that_can_be_steered() -> None:
     simulation, _ = carried_out(
         seconds=30.0, workers=3, stewards=2, submitters=2, pause_seconds=0.1

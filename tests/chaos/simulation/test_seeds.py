@@ -15,7 +15,7 @@ from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 
-SEEDS = [1_001, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_002, 1_020))]
+SEEDS = [1_001, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_002, 1_008))]
 
 # Bugs that are found within a few seeds. To test all bugs, run `quorate chaos bugs`.
 QUICK = (

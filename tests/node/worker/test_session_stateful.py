@@ -336,4 +336,4 @@ class Worker(RuleBasedStateMachine):
 
 
 TestWorker = pytest.mark.slow(Worker.TestCase)
-TestWorker.settings = settings(max_examples=100, stateful_step_count=80, deadline=None)
+TestWorker.settings = settings(stateful_step_count=80)
