@@ -49,7 +49,8 @@ class LeaseBoard:
 
 
 def _memory_file() -> int:
-    if sys.platform != "linux":
+    # Some builds of Python for Linux, such as that of conda-forge, lack the function too.
+    if sys.platform != "linux" or not hasattr(os, "memfd_create"):
         with tempfile.TemporaryFile() as file:
             return os.dup(file.fileno())
     return os.memfd_create("quorate-leases")
