@@ -184,7 +184,11 @@ def reports(
 
 
 def _run(seed: int, terms: Terms) -> Report:
-    report = simulate(terms.plan(seed), bug=terms.bug)
+    try:
+        report = simulate(terms.plan(seed), bug=terms.bug)
+    except Exception as error:
+        error.add_note(f"The simulation itself failed, with seed {seed}.")
+        raise
     gc.collect()  # A finished simulation leaves reference cycles, which only the collector frees.
     return report
 

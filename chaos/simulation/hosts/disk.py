@@ -60,13 +60,13 @@ class Disk:
     # Crashes.
 
     def interrupt(self, work: Callable[[], object]) -> None:
-        """Run a random part of *work*, a disk write that was in progress when its process died."""
+        """Run a random part of *work*, a read or write in progress when its process died."""
         if self._dice.random() < 0.3:
             return  # The work had not started.
         self._calls_left = self._dice.randrange(2)
         try:
             work()
-        except (Died, OSError):
+        except (Died, Exception):  # noqa: BLE001, S110 - The process that would get the error is dead.
             pass
         finally:
             self._calls_left = None

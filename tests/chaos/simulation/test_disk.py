@@ -6,6 +6,7 @@ import pytest
 
 from quorate.chaos.simulation.hosts.clock import dice
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
+from quorate.cluster.snapshots.file import FrameDamaged
 
 NAME = "1.log"
 
@@ -23,6 +24,19 @@ def test_what_was_synced_survives_a_power_cut(disk: Disk) -> None:
     disk.cut_power()
 
     assert disk.files[NAME].content.startswith(b"durable")
+
+
+def test_the_error_of_an_interrupted_read_ends_with_its_process(disk: Disk) -> None:
+    reads = []
+
+    def read_damaged_file():
+        reads.append(NAME)
+        raise FrameDamaged("wrong checksum")
+
+    for _ in range(10):
+        disk.interrupt(read_damaged_file)
+
+    assert reads
 
 
 def test_what_was_not_synced_is_torn_or_zeros_after_a_power_cut(disk: Disk) -> None:
