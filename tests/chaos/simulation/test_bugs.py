@@ -38,9 +38,13 @@ SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft
 # engine can change which seeds expose a bug.
 FIRST_SEEDS = {
-    "commit-of-an-earlier-term": 2_120,
-    "one-step-backtracking": 3_030,
-    "read-back-is-durable": 3_030,
+    "acks-of-another-term": 96,
+    "commit-of-an-earlier-term": 2_136,
+    "damaged-snapshot-kept": 33,
+    "one-step-backtracking": 3_044,
+    "truncate-without-conflict": 65,
+    "log-cut-under-follower": 23,
+    "snapshot-clears-the-log": 20,
 }
 
 
