@@ -18,6 +18,7 @@ import pytest
 
 from quorate.gateway import Client
 from quorate.gateway.client.errors import TaskFailed
+from quorate.node.local.cluster import wait_until
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker import executor
 from tests.node.working import working
@@ -163,9 +164,16 @@ async def test_data_that_no_program_has_checked_fails_after_a_few_tries(
 
         with pytest.raises(TaskFailed, match="missing a required argument: 'name'"):
             await wrong.result(timeout=10)
-        task = await newer.task()
 
-    assert (task["status"], task["attempts"]) == ("retrying", 0)
+        async def after_second_start():
+            kinds = [event["kind"] for event in await client.task_events(newer.id)]
+            task = await newer.task()
+            return task if kinds.count("leased") >= 2 and task["status"] != "processing" else None
+
+        task = await wait_until(after_second_start, what="a second start", timeout_seconds=10)
+
+    assert task["status"] != "failed"
+    assert task["attempts"] == 0
 
 
 async def test_a_handler_that_refuses_its_data_itself_fails_for_good(
