@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     )
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
+    from quorate.gateway.client.declarations import Limit, Queue
     from quorate.gateway.client.errors import (
         ClusterFull,
         EventsGone,
@@ -42,12 +43,14 @@ __all__ = [
     "EventsGone",
     "Handle",
     "InvalidRequest",
+    "Limit",
     "LimitUnknown",
     "NoQuorum",
     "NoResult",
     "NotCommitted",
     "OutcomeUnknown",
     "Overloaded",
+    "Queue",
     "QueueFull",
     "QuorateError",
     "RequestRefused",
@@ -63,6 +66,8 @@ _HOMES = {
     "BlockingHandle": "quorate.gateway.client.blocking",
     "Client": "quorate.gateway.client.client",
     "Handle": "quorate.gateway.client.handles",
+    "Limit": "quorate.gateway.client.declarations",
+    "Queue": "quorate.gateway.client.declarations",
     "Submission": "quorate.gateway.client.submissions",
     **dict.fromkeys(
         ("NoQuorum", "NotCommitted", "OutcomeUnknown", "Overloaded", "QuorateError"),

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     )
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
+    from quorate.gateway.client.declarations import Limit, Queue
     from quorate.gateway.client.errors import (
         ClusterFull,
         EventsGone,
@@ -52,12 +53,14 @@ __all__ = [
     "Handle",
     "Handler",
     "InvalidRequest",
+    "Limit",
     "LimitUnknown",
     "NoQuorum",
     "NoResult",
     "NotCommitted",
     "OutcomeUnknown",
     "Overloaded",
+    "Queue",
     "QueueFull",
     "QuorateError",
     "RequestRefused",

@@ -3,34 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Literal, Required, TypedDict, Unpack
+from typing import Any, Literal, Unpack
 
 from quorate.gateway.client.calls import Calls
+from quorate.gateway.client.declarations import QueueSettings as QueueSettings  # noqa: PLC0414 - Released here.
+from quorate.gateway.client.declarations import Rate as Rate  # noqa: PLC0414 - Released here.
+from quorate.gateway.client.declarations import parse_rate
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import requested
-from quorate.gateway.schema.timestamps import Duration
-
-
-class Rate(TypedDict, total=False):
-    """How many tasks may start in a period. The starts are spread evenly over it."""
-
-    count: Required[int]
-    seconds: Required[Duration]
-    burst: int  # How many may start at once after an idle period; 1 if omitted.
-
-
-class QueueSettings(TypedDict, total=False):
-    """The settings of a queue. `set_queue` removes settings that are omitted or None."""
-
-    max_concurrency: int | None  # How many of its tasks may run at the same time.
-    rate: Rate | None
-    max_length: int | None  # How many of its tasks may wait.
-    # This queue's relative share of the task starts on workers that serve several queues.
-    weight: int
-    tenant_concurrency: int | None  # How many tasks of each tenant may run at the same time.
-    tenant_rate: Rate | None
-    # Each tenant's relative share of task starts. The default is 1.
-    tenant_weights: Mapping[str, int]
 
 
 class FlowControl(Calls):
@@ -48,7 +28,7 @@ class FlowControl(Calls):
         name: str,
         *,
         concurrency: int | None = None,
-        rate: Rate | None = None,
+        rate: Rate | str | None = None,
         per: Literal["tenant"] | None = None,
     ) -> Object:
         """Create or replace a limit. It applies to all tasks that list it in their `limits`.
@@ -75,7 +55,13 @@ class FlowControl(Calls):
 
 def _requested(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return *settings* as fields of a request, with durations in seconds."""
-    return {
-        name: requested(value) if isinstance(value, dict) else value
-        for name, value in settings.items()
-    }
+    plain = dict(settings)
+    for name in plain.keys() & {"rate", "tenant_rate"}:
+        if isinstance(plain[name], str):
+            try:
+                plain[name] = parse_rate(plain[name])
+            except ValueError as error:
+                raise ValueError(f"{name} {error}") from None
+        elif isinstance(plain[name], dict):
+            plain[name] = requested(plain[name])
+    return plain

@@ -15,6 +15,7 @@ from typing import (
     Unpack,
 )
 
+from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.gateway.schema.timestamps import Duration, PointInTime, in_seconds, of_caller
 from quorate.gateway.wire.annotations import Annotation
 from quorate.gateway.wire.ids import new_id
@@ -38,7 +39,7 @@ class Backoff(TypedDict, total=False):
 class TaskOptions(TypedDict, total=False):
     """Options that a task type can set for all its tasks."""
 
-    queue: str
+    queue: str | Queue
     priority: int | Literal["low", "normal", "high", "critical"]
     max_attempts: int
     backoff: Backoff
@@ -47,7 +48,7 @@ class TaskOptions(TypedDict, total=False):
     retention: Duration  # How long the task is kept after it has ended.
     requires: Sequence[str]  # Tags that a worker must have.
     meta: Mapping[str, str]
-    limits: Mapping[str, int]  # How many units of each limit a running task uses.
+    limits: LimitUnits  # The limits that a running task uses: `[crm]`, or with units, `{crm: 3}`.
 
 
 class SubmitOptions(TaskOptions, total=False):
@@ -68,10 +69,14 @@ class SubmitOptions(TaskOptions, total=False):
 
 
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return *options* as fields of a request, with durations in seconds."""
+    """Return *options* as fields of a request, with seconds and with names of declarations."""
     plain = {name: in_seconds(value) for name, value in options.items()}
     if isinstance(plain.get("backoff"), dict):
         plain["backoff"] = requested(plain["backoff"])
+    if "queue" in plain and type(plain["queue"]) is Queue:
+        plain["queue"] = name_of(plain["queue"])
+    if plain.get("limits") is not None:
+        plain["limits"] = units_by_name(plain["limits"])
     return plain
 
 

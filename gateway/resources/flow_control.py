@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from quorate.cluster.state_machine.records.settings import Rate
+from quorate.cluster.state_machine.records.settings import COUNT_MAX, Rate
 from quorate.gateway.resources.task_options import SECONDS_MAX
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, number
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.responses import Count, Seconds
-
-COUNT_MAX = 1_000_000
-LENGTH_MAX = 1_000_000_000
 
 _check_count = field_types.integer(1, COUNT_MAX)
 check_maximum = field_types.or_null(_check_count)

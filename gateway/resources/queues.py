@@ -14,13 +14,17 @@ from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
-from quorate.cluster.state_machine.records.settings import WEIGHT_MAX, QueueSettings
+from quorate.cluster.state_machine.records.settings import (
+    LENGTH_MAX,
+    TENANTS_WEIGHTED_MAX,
+    WEIGHT_MAX,
+    QueueSettings,
+)
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources.flow_control import (
-    LENGTH_MAX,
     ShownRate,
     check_maximum,
     check_rate,
@@ -65,7 +69,6 @@ from quorate.gateway.wire.ids import new_id
 
 resource = Resource("/queues", key=PATH_NAME)
 
-TENANTS_WEIGHTED_MAX = 1_000
 MEASURED_MAX = 100  # At most this many queues have their own label; the others are combined.
 PAGING = queries.paging_by_name("q")
 

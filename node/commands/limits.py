@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
+from quorate.cluster.state_machine.records.settings import COUNT_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
-from quorate.gateway.resources.flow_control import COUNT_MAX
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import print_object, print_table
@@ -39,7 +39,7 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
 @click.argument("name")
 @click.option("--concurrency", type=COUNT, help="Units that running tasks may use in total.")
 @click.option(
-    "--rate", type=rate, metavar="COUNT/SECONDS", help="Units that tasks may use in a period."
+    "--rate", type=rate, metavar="COUNT/PERIOD", help="Units that tasks may use in a period."
 )
 @click.option(
     "--burst", type=COUNT, help="Units that tasks may use in a burst after an idle period."

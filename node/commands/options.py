@@ -9,6 +9,8 @@ from typing import Any, TypeVar
 
 import click
 
+from quorate.gateway.client.declarations import parse_rate
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 DEFAULT_URL = "http://127.0.0.1:5000"
@@ -53,12 +55,11 @@ DIRECTORY = FileName(file_okay=False, path_type=Path)
 
 
 def rate(written: str) -> dict[str, float]:
-    """Read a rate such as 10/60: ten tasks in 60 seconds."""
-    count, _, seconds = written.partition("/")
+    """Read a rate such as 10/minute or 10/60: ten tasks in 60 seconds."""
     try:
-        return {"count": int(count), "seconds": float(seconds)}
-    except ValueError:
-        raise click.BadParameter(f"{written!r} is not COUNT/SECONDS, such as 10/60") from None
+        return parse_rate(written)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 def named_number(written: str) -> tuple[str, int]:

@@ -7,10 +7,9 @@ from typing import Any
 
 import click
 
-from quorate.cluster.state_machine.records.settings import WEIGHT_MAX
+from quorate.cluster.state_machine.records.settings import LENGTH_MAX, WEIGHT_MAX
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
-from quorate.gateway.resources.flow_control import LENGTH_MAX
 from quorate.node.commands.calls import (
     ListGroup,
     confirm,
@@ -57,7 +56,7 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
 @click.option(
     "--rate",
     type=rate,
-    metavar="COUNT/SECONDS",
+    metavar="COUNT/PERIOD",
     help="How many tasks may start in a period.",
 )
 @click.option("--burst", type=COUNT, help="How many tasks may start at once after an idle period.")
@@ -75,7 +74,7 @@ def queues(context: click.Context, *, url: str, patience: float, wants_json: boo
 @click.option(
     "--tenant-rate",
     type=rate,
-    metavar="COUNT/SECONDS",
+    metavar="COUNT/PERIOD",
     help="How many tasks of each tenant may start in a period.",
 )
 @click.option(

@@ -31,6 +31,7 @@ import msgpack
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
+from quorate.gateway.client.declarations import name_of
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Submission,
@@ -325,7 +326,7 @@ def task(name: str, *, process: bool = False, **options: Unpack[TaskOptions]) ->
 def queues_of(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
     """Return the default queue and all queues that the handlers name."""
     named = (handler.options.get("queue", DEFAULT_QUEUE) for handler in handlers.values())
-    return tuple(sorted({DEFAULT_QUEUE, *named}))
+    return tuple(sorted({DEFAULT_QUEUE, *map(name_of, named)}))
 
 
 def options_of(handlers: Mapping[str, Handler[..., Any]]) -> dict[str, dict[str, Any]]:

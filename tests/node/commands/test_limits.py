@@ -13,9 +13,9 @@ def test_a_rate_is_a_count_in_a_period() -> None:
     assert rate("10/60") == {"count": 10, "seconds": 60}
 
 
-@pytest.mark.parametrize("written", ["10", "10/", "/60", "1.5/60", "10/m"])
+@pytest.mark.parametrize("written", ["10", "10/", "/60", "1.5/60", "10/week"])
 def test_a_wrong_rate_is_refused(written: str) -> None:
-    with pytest.raises(click.BadParameter, match=f"'{written}' is not COUNT/SECONDS"):
+    with pytest.raises(click.BadParameter, match=f"or 10/60, not '{written}'"):
         rate(written)
 
 
