@@ -207,6 +207,7 @@ class Extras(NamedTuple):
     # Tasks with the same key in the same queue run one at a time, in order.
     key: str | None = None
     unique: Unique | None = None
+    origin: str | None = None  # The id of the task whose handler submitted this task.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
@@ -223,6 +224,8 @@ NO_EXTRAS = Extras()
 _UNIQUE: Final = Extras._fields.index("unique")
 _EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that every release can read.
 EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
+# A repeated submission may have another origin, but must be equal in all fields after it.
+EXTRAS_COMPARED_FROM: Final[int] = Extras._fields.index("origin") + 1
 _LATER_EXTRAS: Final = NO_EXTRAS[_EXTRAS_FIELDS:]
 
 
@@ -280,6 +283,7 @@ class NewTask(NamedTuple):
         key: str | None = None,
         holds_key: bool = False,
         unique: Unique | None = None,
+        origin: str | None = None,
     ) -> NewTask:
         """Build a task from individual options."""
         spec = TaskSpec(
@@ -287,6 +291,6 @@ class NewTask(NamedTuple):
         )
         if tenant is not None or limits or holds_key:
             spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key)
-        given = Extras(meta, traceparent, submitted_by, key, unique)
+        given = Extras(meta, traceparent, submitted_by, key, unique, origin)
         extras = None if given == NO_EXTRAS else given
         return cls(id, payload, spec, delay_ms, run_at_ms, extras, idempotency)

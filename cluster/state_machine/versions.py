@@ -52,6 +52,7 @@ Version 4:
   catch up on occurrences that they have handled. A past `run_at` stays a date while the calendar is
   ahead of wall time (`calendar.py`).
 - After the clocks were set back, schedules restart in the order of their names.
+- A task can name the task whose handler submitted it (`Extras.origin`).
 """
 
 from __future__ import annotations

@@ -100,6 +100,7 @@ class FailureFilters(TypedDict, total=False):
     schedule: str  # The schedule that submitted the task.
     tenant: str
     key: str
+    origin: str  # The id of the task whose handler submitted the task.
     created_after: PointInTime  # Submitted at this time or later.
     created_before: PointInTime
     finished_after: PointInTime  # Ended at this time or later.

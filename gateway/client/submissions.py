@@ -66,6 +66,7 @@ class SubmitOptions(TaskOptions, total=False):
     # unfinished ones, or those submitted within the given duration.
     unique: Literal["waiting", "unfinished"] | Duration
     unique_key: str  # For `unique`, tasks with the same `unique_key` are equal.
+    origin: str  # The id of the task whose handler submits this task.
 
 
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -152,7 +152,8 @@ _DATES = (CREATED_AFTER, CREATED_BEFORE, FINISHED_AFTER, FINISHED_BEFORE)
 SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitted.")
 TENANT = Field("tenant", check_tenant, "Only tasks of this tenant.")
 KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
-_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY)
+ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
+_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY, ORIGIN)
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
 # The fields in the body of an action.
@@ -189,6 +190,7 @@ def _filter_of(members: Members) -> TaskFilter:
         schedule=members.get(SCHEDULE, None),
         tenant=members.get(TENANT, None),
         key=members.get(KEY, None),
+        origin=members.get(ORIGIN, None),
     )
 
 
@@ -458,6 +460,8 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
     if is_dry_run:
         return await _count(call.service, CountTasks(command.action, command.filter))
     await call.service.check_rules(FILTERS_FROM, "this action")
+    if command.filter.origin is not None:
+        await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
     return await started(call, command)
 
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import (
-    EXTRAS_FIELDS_V3,
+    EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     POLICY,
     Extras,
@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.resources.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE
+from quorate.gateway.resources.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE, Option
 from quorate.gateway.schema import field_types, trace_context
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.field_types import Check, Invalid
@@ -85,6 +85,7 @@ class _Template:
         self.spec = _spec_of(members, defaults, written_in, rules)
         self.written_in = written_in
         own = [OPTIONS[name] for name in members.values if name in _OWN_CHECKS and name != "id"]
+        own = [each for each in own if _is_kept(each, rules)]
         self.is_plain = not own
         # The names of the unshared options that each record stores, with their indexes in it.
         self.in_spec = [(each.name, each.place) for each in own if each.record is TaskSpec]
@@ -278,13 +279,16 @@ def _spec_of(
     for name, value in members.values.items():
         if option := OPTIONS.get(name):
             left_out &= ~option.bit
-            if option.is_shared:
+            if option.is_shared and _is_kept(option, rules):
                 record = policy if option.record is Policy else values
                 record[option.place] = _completed(name, value, defaults)
     values[POLICY], values[_LEFT_OUT] = _new(Policy, policy), left_out
-    spec = _new(TaskSpec, values)
-    # Clients send `argument` with most tasks, so a cluster with earlier rules must not refuse it.
-    return spec if rules >= OPTIONS["argument"].since else spec._replace(argument=None)
+    return _new(TaskSpec, values)
+
+
+def _is_kept(option: Option[Any], rules: int) -> bool:
+    """False for a hint that the cluster's state machine version does not have yet."""
+    return rules >= option.since or not option.is_hint
 
 
 @cache
@@ -323,12 +327,12 @@ def _key_of(body: object, header: str, rules: int) -> str:
 
 
 def _keyed(new: NewTask, key: str, data: object) -> NewTask:
-    """Add *key* and a digest of the task to *new*. The digest ignores id, sender and trace."""
+    """Add *key* and a digest of the task to *new*. The digest ignores its id and its source."""
     extras = new.extras or NO_EXTRAS
     type_, _content_type, *rest = spec_as_submitted(new.spec)
     described = [type_, "", *rest]
     body = [data, described, new.delay_ms, new.run_at_ms, extras.meta]
-    newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)[EXTRAS_FIELDS_V3:]
+    newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_COMPARED_FROM)[EXTRAS_COMPARED_FROM:]
     if extras.key is not None or extras.unique is not None or newer:
         # Add these fields only if they are set, so that other digests stay equal to those of
         # earlier versions, which lack the fields.

@@ -62,6 +62,7 @@ class Option(Field[T]):
         show: Callable[[Any], object] = lambda value: value,
         is_shared: bool = True,
         is_returned: bool = True,
+        is_hint: bool = False,
     ) -> None:
         """Declare an option.
 
@@ -77,9 +78,12 @@ class Option(Field[T]):
             show: converts a stored value back to the form that clients use.
             is_shared: False for an attribute of `TaskSpec` that has too many values to be cached.
             is_returned: whether responses show the option with its task.
+            is_hint: True if clients set the option by themselves. A cluster with an earlier
+                version than *since* then drops it, instead of refusing the submission.
         """
         super().__init__(name, check, description, default=default)
         self.since = since
+        self.is_hint = is_hint
         self.needs = needs
         self.show = show
         owner, _, self.attribute = (path or "").rpartition(".")
@@ -226,6 +230,7 @@ _TABLE: tuple[Option[Any], ...] = (
         description="Resubmitting the same key and body returns the existing task. By default, a "
         "key is remembered for 24 hours. It matches only in the queues that the token may see."),
     Option("argument", text(characters_max=255), "spec.argument", since=3, is_returned=False,
+        is_hint=True,
         description="Name of the handler's parameter that gets `data`. If the value is `*`, `data` "
         "must be an object that maps parameter names to values. If omitted, the handler's "
         "signature determines how `data` is passed."),
@@ -252,6 +257,9 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("unique_key", _check_key, None, since=3, needs="unique",
         description="For `unique`, tasks with the same `unique_key` are equal, even if their type, "
         "queue, tenant or data differ. It matches only in the queues that the token may see."),
+    Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
+        description="Id of the task whose handler submits this task. A repeated submission may "
+        "have another origin; the task keeps the first."),
 )  # fmt: skip
 
 OPTIONS: Mapping[str, Option[Any]] = {option.name: option for option in _TABLE}
@@ -259,8 +267,8 @@ STORED = tuple(option for option in _TABLE if option.record is not None)
 OF_TYPE = tuple(option for option in _TABLE if option.bit)
 # The options that people set. Clients set `argument` themselves.
 OF_USERS = tuple(option for option in _TABLE if option.name != "argument")
-# The first state machine version that has all options.
-ALL_OPTIONS_FROM = max(option.since for option in _TABLE)
+# The first state machine version that refuses no option.
+ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
 
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
@@ -280,7 +288,7 @@ SCHEDULED_TASK = Shape(
     "ScheduledTask",
     TYPE,
     DATA,
-    *STORED,
+    *(option for option in STORED if option.name != "origin"),
     what="the task",
     only_with={option.name: option.needs for option in STORED if option.needs},
 )

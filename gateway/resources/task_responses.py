@@ -82,6 +82,7 @@ class ReturnedOptions(TypedDict):
     tenant: str | None
     limits: dict[str, Count]
     unique: Annotated[str, one_of([UniqueAmong.WAITING, UniqueAmong.UNFINISHED])] | Seconds | None
+    origin: Annotated[Id | None, "The task whose handler submitted this task."]
 
 
 class _TaskIdentity(TypedDict):

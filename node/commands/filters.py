@@ -18,6 +18,7 @@ _OPTIONS = (
     click.option("--schedule", help="Only tasks that this schedule submitted."),
     click.option("--tenant", help="Only tasks of this tenant."),
     click.option("--key", help="Only tasks with this key."),
+    click.option("--origin", metavar="ID", help="Only tasks that this task's handler submitted."),
     click.option(
         "--meta",
         metavar="NAME=VALUE",
@@ -56,6 +57,7 @@ _NAMES = (
     "schedule",
     "tenant",
     "key",
+    "origin",
     "created_after",
     "created_before",
     "finished_after",

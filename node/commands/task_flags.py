@@ -20,6 +20,7 @@ Schema = Mapping[str, Any]
 # Settings that do not follow from an option's schema.
 _SPECIAL: Mapping[str, Mapping[str, Any]] = {
     "id": {"metavar": "UUID"},
+    "origin": {"metavar": "ID"},
     "run_at": {"metavar": "TIME"},
     "priority": {"metavar": "low|normal|high|critical|0-9"},
     "unique": {"metavar": "waiting|unfinished|SECONDS"},

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from quorate.gateway.access.roles import Role
+from quorate.gateway.access.roles import Role, with_included
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.node.terminal import echo
 
@@ -46,6 +46,8 @@ def new(*, name: str, roles: tuple[str, ...], queues: tuple[str, ...]) -> int:
     secret = new_token()
     lines = described(token_of(name, digest_of(secret), roles, queues))
     echo(f"The token of {name}, which is shown only once:\n\n{secret}\n", err=True)
+    if Role.WORK in roles and Role.SUBMIT not in with_included(map(Role, roles)):
+        echo("If your handlers submit tasks, the token needs --role submit too.\n", err=True)
     if sys.stdout.isatty():
         echo("Add these lines to the --tokens-file on every node:\n", err=True)
     echo(f"{lines}\n")

@@ -22,8 +22,8 @@ from quorate.gateway.resources.task_options import OF_TYPE, OF_USERS
 from quorate.gateway.schema.fields import Shape
 from quorate.gateway.schema.timestamps import Duration
 
-# Django has its own fields for these, and its backends choose the id.
-_NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id"}
+# Django has its own fields for these, and its backends choose the id and the origin.
+_NOT_OFFERED = {"queue", "priority", "delay", "run_at", "id", "origin"}
 OPTIONS = {option.name for option in OF_USERS} - _NOT_OFFERED
 BACKEND_OPTIONS = {option.name for option in OF_TYPE} - _NOT_OFFERED  # Defaults for all tasks.
 # A task's definition may have an option that needs another, which only `using` adds.

@@ -25,7 +25,11 @@ _OPERATIONS = Layout(Operation, last={2: "finished_ms", 3: "by"})
 
 
 def _dump(state: State) -> Contents:
-    return batches(_OPERATIONS.rows(state, state.of(Operations)))
+    return batches(_OPERATIONS.rows(state, state.of(Operations), filter=_stored))
+
+
+def _stored(wanted: TaskFilter | None) -> Row | None:
+    return None if wanted is None else wanted.stored
 
 
 def _load(loading: Loading, *rows: Row) -> None:

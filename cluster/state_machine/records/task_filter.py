@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 Pair = tuple[str, str]
 
 _FIRST_FIELDS = 10  # The fields of `TaskFilter` before `error`, which are always packed.
+_FIELDS_V3 = 15  # The number of fields that state machine version 3 has.
 
 
 class TaskFilter(NamedTuple):
@@ -38,6 +39,7 @@ class TaskFilter(NamedTuple):
     schedule: str | None = None  # The schedule that submitted the task.
     tenant: str | None = None
     key: str | None = None
+    origin: str | None = None  # The task whose handler submitted the task.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -49,6 +51,11 @@ class TaskFilter(NamedTuple):
     def plain(self) -> tuple[Any, ...]:
         """The values to pack. Later fields are left out from the end while they are unset."""
         return without_defaults(self, ANY_TASK, keep=_FIRST_FIELDS)
+
+    @property
+    def stored(self) -> tuple[Any, ...]:
+        """The values for a snapshot. Older releases can read them if no newer field is set."""
+        return without_defaults(self, ANY_TASK, keep=_FIELDS_V3)
 
     def in_wall_time(self, calendar_offset_ms: int) -> TaskFilter:
         """The filter with its calendar times converted to wall times."""
@@ -83,6 +90,8 @@ class TaskFilter(NamedTuple):
             tasks = [task for task in tasks if task.spec.tenant == self.tenant]
         if self.key is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).key == self.key]
+        if self.origin is not None:
+            tasks = [task for task in tasks if (task.extras or NO_EXTRAS).origin == self.origin]
         if self.meta:
             tasks = _with_meta(tasks, self.meta)
         if worker_id is not None:

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED
 from quorate.cluster.state_machine.new_task import (
-    EXTRAS_FIELDS_V3,
+    EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
     Extras,
     Idempotency,
@@ -297,7 +297,7 @@ def _body_of(task: Task) -> tuple[object, ...]:
 
 
 def _compared(extras: Extras) -> tuple[object, ...]:
-    return extras.meta, extras.key, extras[EXTRAS_FIELDS_V3:]
+    return extras.meta, extras.key, extras[EXTRAS_COMPARED_FROM:]
 
 
 def _run_at_ms(new: NewTask, now_ms: int) -> int | None:

@@ -75,6 +75,9 @@ export const task = {
 				fact("Id", h("code", one.id)),
 				fact("Queue", link(["tasks"], one.queue, { queue: one.queue })),
 				one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
+				one.origin && fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
+				one.deliveries > 0 &&
+					fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
 				one.tenant && fact("Tenant", link(["tasks"], one.tenant, { tenant: one.tenant })),
 				one.key && fact("Key", link(["tasks"], one.key, { key: one.key })),
 				Object.entries(one.limits ?? {}).map(([name, share]) =>

@@ -79,7 +79,7 @@ export const tasks = {
 };
 
 const isSearch = (query) =>
-	Object.keys(query).some((name) => /^((text|error)$|meta\.|created_|finished_|code_)/.test(name));
+	Object.keys(query).some((name) => /^((text|error|origin)$|meta\.|created_|finished_|code_)/.test(name));
 
 const filters = ({ cursor, ...query }) => query;
 
@@ -139,7 +139,7 @@ function form(query) {
 		if (value.length) set(`meta.${name.trim()}`, value.join("=").trim());
 	};
 	const tags = Object.keys(wanted).filter((name) =>
-		/^(worker|schedule|tenant|key|error|meta\..*)$/.test(name),
+		/^(worker|schedule|tenant|key|origin|error|meta\..*)$/.test(name),
 	);
 	return h(
 		"form.filters",

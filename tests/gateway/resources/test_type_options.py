@@ -18,6 +18,7 @@ from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.service import Service
+from quorate.gateway.wire.ids import new_id
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.gateway.conftest import serve_replica
@@ -129,6 +130,14 @@ async def test_what_former_nodes_cannot_read_is_kept_out_of_the_log(
     logged = {command["op"] for entry in entries for command in entry["commands"]}
     assert (status, problem["code"]) == (409, "upgrade_pending")
     assert not {op for op in logged if op.endswith(("submit", "queue", "limit", "schedule"))}
+
+
+@pytest.mark.parametrize("replica", [3], indirect=True)
+async def test_an_action_by_origin_waits_for_the_rules_that_know_the_filter(http):
+    async with http.post("/tasks/cancel", json={"origin": new_id()}) as response:
+        problem = await response.json()
+
+    assert (response.status, problem["code"]) == (409, "upgrade_pending")
 
 
 async def test_a_command_is_refused_before_its_version_whatever_its_handler_checks(replica):
