@@ -17,8 +17,9 @@ from typing import (
 
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.gateway.schema.timestamps import Duration, PointInTime, in_seconds, of_caller
-from quorate.gateway.wire.annotations import Annotation
+from quorate.gateway.wire.annotations import Annotation, shown
 from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.values import from_text, to_text
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -104,6 +105,39 @@ class Submission(Generic[R_co]):
         self.argument: str | None = None  # The handler's parameter that gets the data.
         self.returns: Annotation | None = None  # The annotated type of the handler's result.
 
+    def __repr__(self) -> str:
+        options = (f"{name}={value!r}" for name, value in self.options.items())
+        return f"Submission({', '.join((repr(self.type), shown(self.data), *options))})"
+
+    def to_json(self) -> str:
+        """Return JSON text from which `from_json` makes a submission of the same task.
+
+        The text has an id only if the options have one. A `delay` still counts from the moment at
+        which the task is submitted.
+
+        Raises:
+            TypeError, ValueError, OverflowError: the data or an option cannot be sent.
+        """
+        body = self.body()
+        if "id" not in self.options:
+            del body["id"]
+        return to_text(body)
+
+    @staticmethod
+    def from_json(text: str | bytes) -> Submission[Any]:
+        """Read what `to_json` wrote. Data, options and the later result have their plain forms.
+
+        Raises:
+            ValueError: *text* is not such a submission.
+        """
+        body = from_text(text)
+        if type(body) is not dict or type(body.get("type")) is not str:
+            raise ValueError(f"a submission must be an object with a `type`, not {shown(body)}")
+        argument = body.pop("argument", None)
+        submission: Submission[Any] = Submission(body.pop("type"), body.pop("data", None), **body)
+        submission.argument = argument
+        return submission
+
     def body(self) -> dict[str, Any]:
         """Return the request body. It has an id, so that resending it creates no second task."""
         body: dict[str, Any] = {"id": new_id(), "type": self.type, "data": self.data}
@@ -119,7 +153,7 @@ class Submission(Generic[R_co]):
 class Submittable(Protocol[P, R_co]):
     """A typed task that can be submitted, such as a handler made by `@task`."""
 
-    def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission[R_co]:
+    def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R_co]:
         """Return the submission for a call with these arguments."""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import logging
+import sys
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from types import NoneType, SimpleNamespace, UnionType
@@ -60,7 +61,7 @@ class Annotation:
         except ValueError as error:
             if self._is_of_json:
                 return value
-            raise Misfit(f"must be {self!r}, not {_shown(value)}: {error}") from error.__cause__
+            raise Misfit(f"must be {self!r}, not {shown(value)}: {error}") from error.__cause__
 
     def write(self, value: Any) -> Any:
         """Convert a value to a plain value, which `read` converts back.
@@ -122,9 +123,18 @@ def _scalars_in(hint: Any) -> frozenset[type]:
     return scalars | {int} if float in scalars else scalars
 
 
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Return the function's signature, even if its annotations use names that do not exist yet."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format  # noqa: PLC0415 - Older versions lack the module.
+
+        return inspect.signature(function, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function)
+
+
 def annotations_of(name: str, function: Callable[..., Any]) -> dict[str, Annotation]:
     """Return the annotations of the function's parameters, and of its result as `return`."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     annotations = {
         parameter.name: Annotation(
             _evaluated(parameter.annotation, function),
@@ -150,6 +160,7 @@ def _evaluated(annotation: Any, function: Callable[..., Any]) -> Any:
         return annotation
 
 
-def _shown(value: object) -> str:
+def shown(value: object) -> str:
+    """The `repr` of *value*, shortened for a message."""
     text = repr(value)
     return text if len(text) <= VALUE_CHARACTERS_MAX else f"{text[:VALUE_CHARACTERS_MAX]}…"

@@ -5,6 +5,9 @@
 
 from __future__ import annotations
 
+import base64
+import json
+import re
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Set, ValuesView
@@ -17,6 +20,7 @@ from typing import Any
 import msgpack
 
 _PLAIN = (NoneType, int, float, str, bytes, list, tuple, dict)  # What msgpack itself supports.
+_BYTES_TAG = re.compile(r"\$+bytes")
 
 
 def plain(value: object) -> Any:
@@ -27,6 +31,29 @@ def plain(value: object) -> Any:
     """
     packed = msgpack.packb(value, default=simplified)
     return msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=_with_text_keys)
+
+
+def to_text(value: object) -> str:
+    """Write the plain form of *value* as JSON, in ASCII. `from_text` reads it back without loss.
+
+    Bytes become `{"$bytes": base64}`. A dict's own key `$bytes` gets one more `$`, so that the dict
+    is not mistaken for bytes.
+
+    Raises:
+        TypeError, ValueError, OverflowError: a part of *value* cannot be converted.
+    """
+    packed = msgpack.packb(value, default=simplified)
+    escaped = msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=_escaped)
+    return json.dumps(escaped, allow_nan=False, separators=(",", ":"), default=_tagged)
+
+
+def from_text(text: str | bytes) -> Any:
+    """Read what `to_text` wrote.
+
+    Raises:
+        ValueError: *text* is not JSON.
+    """
+    return json.loads(text, object_hook=_unescaped)
 
 
 def simplified(value: Any) -> Any:
@@ -80,6 +107,27 @@ def _without_numpy(value: Any) -> Any:
     simple = value.tolist()
     # `tolist` does not convert a longdouble.
     return float(simple) if _is_of_numpy(simple) else simple
+
+
+def _tagged(value: object) -> dict[str, str]:
+    if not isinstance(value, bytes):
+        raise TypeError(f"{type(value).__qualname__!r} objects cannot be converted to JSON")
+    return {"$bytes": base64.b64encode(value).decode()}
+
+
+def _escaped(pairs: list[tuple[object, object]]) -> dict[str, object]:
+    members = _with_text_keys(pairs)
+    if len(members) == 1 and _BYTES_TAG.fullmatch(key := next(iter(members))):
+        return {f"${key}": members[key]}
+    return members
+
+
+def _unescaped(members: dict[str, Any]) -> object:
+    if len(members) != 1 or not _BYTES_TAG.fullmatch(key := next(iter(members))):
+        return members
+    if key == "$bytes" and isinstance(members[key], str):
+        return base64.b64decode(members[key], validate=True)
+    return {key.replace("$$", "$", 1): members[key]}
 
 
 def _with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:

@@ -30,7 +30,7 @@ _LEVELS = 8  # In the message to the cluster, an attribute is nested at most thi
 # The modules that call handlers.
 _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
-    for name in ("calling", "executor", "handler_process", "process_pool")
+    for name in ("calling", "executor", "handler_process", "process_pool", "tasks")
 ) | {"quorate.django.handlers"}
 
 _repr = Repr()

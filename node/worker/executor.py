@@ -214,7 +214,7 @@ def _call(
     arguments = handler.bind(payload, argument)
     if handler.in_process:  # The handler's process converts its arguments itself.
         return processes.run(handler, context, arguments)
-    return handler.function(context, **handler.read(arguments))
+    return handler.call(context, arguments)
 
 
 class _Reporter:

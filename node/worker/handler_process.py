@@ -119,7 +119,7 @@ def _run(
         # the worker did.
         handler.check(arguments)
         with entered(middleware, context):
-            return Completed(handler.function(context, **handler.read(arguments)))
+            return Completed(handler.call(context, arguments))
     except SystemExit as error:
         return failure(exited(error))
     except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.

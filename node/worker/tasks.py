@@ -13,8 +13,8 @@ from types import NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
     Any,
-    Concatenate,
     Generic,
+    Literal,
     ParamSpec,
     Protocol,
     Self,
@@ -39,10 +39,11 @@ from quorate.gateway.client.submissions import (
     TaskOptions,
     requested,
 )
-from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of
+from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of, signature_of
 from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, Undecodable, decode
 from quorate.gateway.wire.values import plain, simplified
 from quorate.node.worker.context import Context, NotStarted
+from quorate.node.worker.signatures import data_parameters, default_name, takes_context
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -83,7 +84,9 @@ def _copied(value: Any) -> tuple[Any, int]:
 
 
 P = ParamSpec("P")
+All = ParamSpec("All")
 R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
 Result = TypeVar("Result", bound="Sendable")
 
 _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
@@ -92,27 +95,29 @@ _NO_OBJECTS = (NoneType, str, bytes, int, float, list, tuple, set, frozenset)
 class Handler(Generic[P, R]):
     """A function that runs tasks of one type. Calling the handler only calls the function.
 
-    If the function has one parameter after the context, that parameter gets the task's data
+    If the function has one parameter besides the context, that parameter gets the task's data
     unchanged. If it has several, the data must be an object, whose members are passed by name.
     """
 
     def __init__(
         self,
         name: str,
-        function: Callable[Concatenate[Context, P], Any],
+        function: Callable[..., Any],
         options: SubmitOptions,
         *,
         in_process: bool = False,
+        has_context: bool = True,
     ) -> None:
         self.name = name
         self.function = function
         self.options = options  # Defaults for submissions of this type.
         self.is_async = inspect.iscoroutinefunction(function)
         self.in_process = in_process
+        self.has_context = has_context  # Whether the first parameter gets the context.
         self.schedules: tuple[HandlerSchedule, ...] = ()
         if in_process:
             _check_for_process(self)
-        self.parameters = _parameters_after_context(name, function)
+        self.parameters = data_parameters(name, signature_of(function), has_context=has_context)
         self._signature = inspect.Signature(self.parameters)
         self._named = inspect.Signature(self._by_name())
         self._names = {each.name for each in self.parameters}
@@ -120,8 +125,11 @@ class Handler(Generic[P, R]):
         self._required = {each.name for each in self.parameters if each.default is each.empty}
         update_wrapper(self, function)
 
-    def __call__(self, context: Context, *args: P.args, **kwargs: P.kwargs) -> Any:
-        return self.function(context, *args, **kwargs)
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        # The context may be passed as `context=`, whatever the function calls it.
+        if self.has_context and not args and "context" in kwargs.keys() - self._names:
+            args = (kwargs.pop("context"),)
+        return self.function(*args, **kwargs)
 
     def __repr__(self) -> str:
         return f"<handler of {self.name!r}>"
@@ -133,7 +141,7 @@ class Handler(Generic[P, R]):
         other.schedules = ()
         return other
 
-    def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
+    def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
         """Return the submission of a task that calls the handler with these arguments."""
         submission: Submission[R] = Submission(
             self.name, self.encode(*args, **kwargs), **self.options
@@ -157,7 +165,7 @@ class Handler(Generic[P, R]):
         """
         return annotations_of(self.name, self.function)
 
-    def encode(self, *args: P.args, **kwargs: P.kwargs) -> Any:
+    def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
 
         Raises:
@@ -174,7 +182,7 @@ class Handler(Generic[P, R]):
         try:
             bound = self._signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise TypeError(f"{self.name}: {error}{self._hint_at_options(kwargs)}") from None
+            raise TypeError(f"{self.name}: {error}{self._hint_at_mistake(args, kwargs)}") from None
         if is_single:
             bound.apply_defaults()
         data = {name: self._written(name, value) for name, value in bound.arguments.items()}
@@ -211,6 +219,18 @@ class Handler(Generic[P, R]):
                 raise NotStarted(f"{self.name}: {name} {error}") from error.__cause__
         return converted
 
+    def call(self, context: Context, arguments: dict[str, Any]) -> Any:
+        """Convert the arguments that `bind` returned, and call the function as a worker does.
+
+        The function gets *context* only if it takes one. An async function returns its coroutine.
+
+        Raises:
+            NotStarted: an argument does not fit its annotation.
+        """
+        if self.has_context:
+            return self.function(context, **self.read(arguments))
+        return self.function(**self.read(arguments))
+
     def check(self, arguments: dict[str, Any]) -> None:
         """Check that the function accepts these arguments.
 
@@ -224,14 +244,16 @@ class Handler(Generic[P, R]):
         except TypeError as error:
             raise NotStarted(f"{self.name}: {error}") from None
 
-    def _hint_at_options(self, named: Mapping[str, object]) -> str:
-        """Return a hint if the caller passed a submission option as an argument, not to `using`."""
-        names = {parameter.name for parameter in self.parameters}
-        options = [name for name in named if name in SubmitOptions.__annotations__.keys() - names]
-        if not options:
-            return ""
-        example = f"{self.function.__name__}.using({options[0]}=…)"
-        return f". {options[0]!r} is an option of the submission: submit `{example}` instead"
+    def _hint_at_mistake(self, args: tuple[object, ...], named: Mapping[str, object]) -> str:
+        """Return a hint if the caller passed an option, or a value for the context's parameter."""
+        known = SubmitOptions.__annotations__.keys() - self._names
+        if options := [name for name in named if name in known]:
+            example = f"{self.function.__name__}.using({options[0]}=…)"
+            return f". {options[0]!r} is an option of the submission: submit `{example}` instead"
+        first = next(iter(signature_of(self.function).parameters), None)
+        if self.has_context and (len(args) == len(self._positional) + 1 or first in named):
+            return f". {first!r} gets the context: if it is for data, write @task(context=False)"
+        return ""
 
     def _written(self, name: str, value: Any) -> Any:
         try:
@@ -246,8 +268,10 @@ class Handler(Generic[P, R]):
         if not isinstance(members, dict):
             found = type(payload).__name__
             if not self.parameters:
-                first = next(iter(inspect.signature(self.function).parameters))
-                takes = f"{self.name} takes no data, because {first!r} gets the context"
+                takes = f"{self.name} takes no data"
+                if self.has_context:
+                    first = next(iter(signature_of(self.function).parameters))
+                    takes += f", because {first!r} gets the context"
                 raise NotStarted(f"{takes}; the task has data of the type {found}")
             names = ", ".join(parameter.name for parameter in self.parameters)
             raise NotStarted(f"{self.name} takes an object with {names}, not {found}")
@@ -290,35 +314,132 @@ class PlainHandler(Handler[P, R]):
         def __call__(self, context: Context, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
 
+class AsyncHandlerWithoutContext(Handler[P, R]):
+    """The handler of an `async def` function that takes no context."""
+
+    if TYPE_CHECKING:
+
+        def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]: ...
+
+
+class PlainHandlerWithoutContext(Handler[P, R]):
+    """The handler of a plain function that takes no context."""
+
+    if TYPE_CHECKING:
+
+        def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+
+class TakesContext(Protocol[All, P, R_co]):
+    """A function with the parameters `All`, which are the context and then `P`.
+
+    `Callable[Concatenate[Context, P], R]` would mean the same. But such a function also matches the
+    overloads for handlers without a context. If one of its annotations contains `Any`, mypy takes
+    the first match only if all matches give the function the same type. `All` ensures that.
+    """
+
+    @overload
+    def __call__(self, context: Context, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+    @overload
+    def __call__(self, *args: All.args, **kwargs: All.kwargs) -> R_co: ...
+
+
 class Decorator(Protocol):
     """The type of the decorator that `task` returns."""
 
     @overload
+    def __call__(self, function: TakesContext[All, P, Result], /) -> PlainHandler[P, Result]: ...
+    @overload
     def __call__(
-        self, function: Callable[Concatenate[Context, P], Result], /
-    ) -> PlainHandler[P, Result]: ...
+        self, function: TakesContext[All, P, Coroutine[Any, Any, Result]], /
+    ) -> AsyncHandler[P, Result]: ...
+    @overload
+    def __call__(
+        self, function: Callable[P, Result], /
+    ) -> PlainHandlerWithoutContext[P, Result]: ...
+    @overload
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, Result]], /
+    ) -> AsyncHandlerWithoutContext[P, Result]: ...
+
+
+class DecoratorWithoutContext(Protocol):
+    """The type of the decorator that `task(context=False)` returns."""
 
     @overload
     def __call__(
-        self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, Result]], /
-    ) -> AsyncHandler[P, Result]: ...
+        self, function: Callable[P, Result], /
+    ) -> PlainHandlerWithoutContext[P, Result]: ...
+    @overload
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, Result]], /
+    ) -> AsyncHandlerWithoutContext[P, Result]: ...
 
 
-def task(name: str, *, process: bool = False, **options: Unpack[TaskOptions]) -> Decorator:
-    """Make a function the handler for tasks of type *name*.
+@overload
+def task(function: TakesContext[All, P, Result], /) -> PlainHandler[P, Result]: ...
+@overload
+def task(
+    function: TakesContext[All, P, Coroutine[Any, Any, Result]], /
+) -> AsyncHandler[P, Result]: ...
+@overload
+def task(function: Callable[P, Result], /) -> PlainHandlerWithoutContext[P, Result]: ...
+@overload
+def task(
+    function: Callable[P, Coroutine[Any, Any, Result]], /
+) -> AsyncHandlerWithoutContext[P, Result]: ...
+@overload
+def task(  # type: ignore[overload-overlap]  # The first match counts.
+    name: str | None = None,
+    *,
+    context: Literal[False],
+    process: bool = False,
+    **options: Unpack[TaskOptions],
+) -> DecoratorWithoutContext: ...
+@overload
+def task(
+    name: str | None = None,
+    *,
+    context: bool | None = None,
+    process: bool = False,
+    **options: Unpack[TaskOptions],
+) -> Decorator: ...
+def task(
+    name: str | Callable[..., Any] | None = None,
+    *,
+    context: bool | None = None,
+    process: bool = False,
+    **options: Unpack[TaskOptions],
+) -> Any:
+    """Make a function the handler for tasks of type *name*, by default `module.function`.
 
-    The function's first parameter is the `Context`. An `async def` handler runs on the worker's
-    event loop. Any other handler runs on its own thread or, with *process*, in a separate process.
-    The *options*, such as `queue`, `timeout` (seconds) and `max_attempts`, are defaults for
-    submissions.
+    The function's first parameter gets the `Context`, unless it is annotated with another type. Set
+    *context* to decide this yourself. An `async def` handler runs on the worker's event loop. Any
+    other handler runs on its own thread or, with *process*, in a separate process. The *options*,
+    such as `queue`, `timeout` (seconds) and `max_attempts`, are defaults for submissions.
     """
-    unknown = options.keys() - TaskOptions.__annotations__.keys()
-    if unknown:
-        raise TypeError(f"unknown options for task type {name!r}: {', '.join(sorted(unknown))}")
+    if callable(name):
+        return task(context=context, process=process, **options)(name)
+    if not isinstance(name, str | None):
+        raise TypeError(f"@task takes a function or the name of a task type, not {name!r}")
+    if unknown := ", ".join(sorted(options.keys() - TaskOptions.__annotations__.keys())):
+        owner = "@task" if name is None else f"task type {name!r}"
+        raise TypeError(f"unknown options for {owner}: {unknown}")
 
     def decorate(function: Callable[..., Any]) -> Any:
-        kind = AsyncHandler if inspect.iscoroutinefunction(function) else PlainHandler
-        return kind(name, function, cast("SubmitOptions", options), in_process=process)
+        has_context = takes_context(signature_of(function)) if context is None else context
+        kind: type[Handler[..., Any]]
+        if inspect.iscoroutinefunction(function):
+            kind = AsyncHandler if has_context else AsyncHandlerWithoutContext
+        else:
+            kind = PlainHandler if has_context else PlainHandlerWithoutContext
+        return kind(
+            default_name(function) if name is None else name,
+            function,
+            cast("SubmitOptions", options),
+            in_process=process,
+            has_context=has_context,
+        )
 
     return decorate
 
@@ -357,19 +478,3 @@ def _check_for_process(handler: Handler[..., Any]) -> None:
             f"the handler of {handler.name!r} is defined inside a function: move it to the top"
             " level of its module, so that a process can import it"
         )
-
-
-def _parameters_after_context(
-    name: str, function: Callable[..., Any]
-) -> tuple[inspect.Parameter, ...]:
-    parameters = tuple(inspect.signature(function).parameters.values())
-    variadic = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-    if not parameters:
-        raise TypeError(
-            f"the handler of {name!r} has no parameters: the first one must be the context"
-        )
-    if any(parameter.kind in variadic for parameter in parameters):
-        raise TypeError(f"the handler of {name!r} has * or ** parameters: name each one")
-    if any(parameter.kind is inspect.Parameter.POSITIONAL_ONLY for parameter in parameters[1:]):
-        raise TypeError(f"the handler of {name!r} has positional-only parameters")
-    return parameters[1:]

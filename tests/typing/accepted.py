@@ -10,7 +10,19 @@ from uuid import UUID
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
 from quorate.gateway.client.flow_control import Rate
 from quorate.node import Context
-from tests.typing.work import Order, add, options, pay, resize, tick
+from tests.typing.work import (
+    Order,
+    add,
+    count,
+    forward,
+    loose,
+    nothing,
+    options,
+    pay,
+    resize,
+    tick,
+    welcome,
+)
 
 
 async def submitting(client: Client) -> None:
@@ -95,3 +107,15 @@ def blocking(client: BlockingClient) -> None:
 async def calling_handlers_themselves() -> None:
     assert_type(add(Context(), [1]), int)
     assert_type(await resize(Context(), "http://a"), bytes)
+
+
+async def without_name_or_context(client: Client) -> None:
+    assert_type(await client.submit(welcome, "a", times=2), Handle[str])
+    assert_type(await client.submit(welcome.using(delay=1), address="a"), Handle[str])
+    assert_type(await client.submit(count, {"a": 1}), Handle[int])
+    assert_type(await client.submit(nothing), Handle[None])
+    assert_type(await client.submit(loose, {"a": 1}), Handle[list[Any]])
+    assert_type(await client.submit(forward, 1), Handle[str])
+    assert_type(welcome("a"), str)
+    assert_type(await count({}), int)
+    assert_type(await loose(Context(), {}), list[Any])

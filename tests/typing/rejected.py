@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.gateway import BlockingClient, Client
 from quorate.node import Context, task
-from tests.typing.work import add, resize, tick
+from tests.typing.work import add, count, forward, resize, tick, welcome
 
 
 async def submitting(client: Client) -> None:
@@ -62,17 +62,20 @@ def blocking(client: BlockingClient) -> None:
     client.tasks_page(status="fialed")  # E: arg-type
 
 
-@task("a", timeuot=5)  # E: call-arg
+@task("a", timeuot=5)  # type: ignore[untyped-decorator]  # E: call-overload
 def wrong_option(_context: Context) -> None: ...
 
 
-@task("a", key="a")  # E: call-arg
+@task("a", key="a")  # type: ignore[untyped-decorator]  # E: call-overload
 def option_of_one_task(_context: Context) -> None: ...
 
 
-@task("b")  # E: arg-type
-def no_context(number: int) -> int:
-    return number
+def without_context(client: BlockingClient) -> None:
+    client.submit(welcome, 5)  # E: call-overload
+    welcome.submission()  # E: call-arg
+    welcome(Context())  # E: arg-type
+    count.submission({}, {})  # E: call-arg
+    forward.submission()  # E: call-arg
 
 
 @task("c")  # E: type-var

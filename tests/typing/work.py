@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
-from typing import TypedDict
+from typing import Any, TypedDict
 from uuid import UUID
 
 from quorate.node import Context, task
@@ -47,3 +47,27 @@ def add(_context: Context, numbers: list[int]) -> int:
 
 @task("tick")
 def tick(_context: Context) -> None: ...
+
+
+@task
+def welcome(address: str, times: int = 1) -> str:
+    return address * times
+
+
+@task(queue="counts")
+async def count(members: dict[str, Any]) -> int:
+    return len(members)
+
+
+@task
+def nothing() -> None: ...
+
+
+@task
+async def loose(_context: Context, members: dict[str, Any]) -> list[Any]:
+    return list(members)
+
+
+@task(context=False)
+def forward(anything: object) -> str:
+    return str(anything)

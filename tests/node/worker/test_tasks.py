@@ -74,10 +74,10 @@ def test_a_handler_must_name_its_parameters() -> None:
         def variadic(_context: Context, *parts: str) -> None: ...
 
 
-def test_a_handler_must_take_its_context() -> None:
+def test_a_handler_that_asks_for_the_context_needs_a_parameter_for_it() -> None:
     with pytest.raises(TypeError, match="the first one must be the context"):
 
-        @task("bare")  # type: ignore[arg-type]
+        @task("bare", context=True)
         def bare() -> None: ...
 
 

@@ -1,0 +1,120 @@
+"""`@task` without a name, and handlers without a context."""
+
+from __future__ import annotations
+
+import inspect
+import subprocess
+import sys
+from typing import Annotated, Any
+
+import pytest
+
+from quorate import BlockingClient, Context, TaskFailed, task
+from quorate.node.testing.cluster import MemoryCluster
+
+
+@task
+def welcome(address: str) -> str:
+    return f"Hello {address}"
+
+
+@task(max_attempts=1)
+async def divide(number: int, by: int = 1) -> float:
+    return number / by
+
+
+@task(process=True)
+def double(number: int) -> int:
+    return 2 * number
+
+
+@task
+def tick() -> str:
+    return "tock"
+
+
+class Run(Context):
+    pass
+
+
+def test_the_type_is_named_after_the_module_and_the_function():
+    assert (welcome.name, divide.name) == (f"{__name__}.welcome", f"{__name__}.divide")
+
+
+@pytest.mark.parametrize("start", [["shop/work.py"], ["-m", "shop.work"]])
+def test_a_script_names_its_types_as_the_worker_that_imports_it_does(tmp_path, start):
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/__init__.py").touch()
+    source = "from quorate import task\n@task\ndef ship(): ...\nprint(ship.name)"
+    (tmp_path / "shop/work.py").write_text(source)
+
+    printed = subprocess.check_output([sys.executable, *start], cwd=tmp_path, text=True, timeout=60)
+
+    assert printed == "shop.work.ship\n"
+
+
+def test_a_nested_function_needs_a_name():
+    def inner() -> None: ...
+
+    with pytest.raises(TypeError, match=r'inner.* needs a name: write @task\("name"\)'):
+        task(inner)
+
+
+@pytest.mark.parametrize(
+    ("name", "annotation", "has_context"),
+    [
+        ("first", inspect.Parameter.empty, True),
+        *(("first", each, True) for each in (Any, object, "Any", "typing.Any", "'object'")),
+        *(("first", each, True) for each in (Context, Run, Context | None, "quorate.Context")),
+        ("first", Annotated[Context, "a note"], True),
+        *((each, "Unknown", True) for each in ("context", "ctx", "_", "_run")),
+        *(("first", each, False) for each in (int, "Unknown", dict[str, Any], "list[object]")),
+    ],
+)
+def test_the_first_parameter_is_the_context_unless_it_is_clearly_data(
+    name, annotation, has_context
+):
+    def function(first): ...
+
+    kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
+    parameter = inspect.Parameter(name, kind, annotation=annotation)
+    function.__signature__ = inspect.Signature([parameter])
+
+    assert task("a")(function).has_context is has_context
+
+
+def test_the_option_context_overrides_the_rule():
+    @task("a", context=False)
+    def data(first):
+        return first
+
+    @task("b", context=True)
+    def run(first: int):
+        return first
+
+    context = Context()
+    assert data.call(context, data.bind(5)) == 5
+    assert run.call(context, run.bind(None)) is run(context=context) is context
+
+
+def test_an_argument_for_the_parameter_of_the_context_is_explained():
+    @task("a")
+    def add(left, right): ...
+
+    with pytest.raises(TypeError, match=r"'left' gets the context: .* @task\(context=False\)"):
+        add.submission(1, 2)
+
+
+def test_calling_a_handler_without_a_context_just_runs_it():
+    assert welcome(address="World") == "Hello World"
+
+
+def test_workers_run_all_kinds_of_handlers_without_a_context():
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        cluster.serve(welcome, divide, double, tick)
+        calls = [welcome.submission("a"), divide.submission(6, by=4), double.submission(2)]
+        handles = client.submit_many([*calls, tick.submission()])
+
+        assert [each.result(timeout=60) for each in handles] == ["Hello a", 1.5, 4, "tock"]
+        with pytest.raises(TaskFailed, match="ZeroDivisionError"):
+            client.submit(divide, 1, 0).result(timeout=60)
