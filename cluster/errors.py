@@ -16,6 +16,7 @@ QuorateError
 ├── WireError               a peer violated the protocol
 ├── BrokenPromise           an invariant was violated; the node stops
 ├── UnsupportedVersion      a log, snapshot or peer is newer than this program
+├── ResourceFailed          a `@resource` could not be opened, or failed while it was open
 └── ConfigurationError      an option is invalid or missing
 """
 
@@ -105,6 +106,10 @@ class BrokenPromise(QuorateError):
 
 class UnsupportedVersion(QuorateError):
     """A log, a snapshot or a peer uses a version that this program does not support."""
+
+
+class ResourceFailed(QuorateError):
+    """A `@resource` could not be opened, or failed while it was open. The message names it."""
 
 
 class ConfigurationError(QuorateError, ValueError):

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
         OutcomeUnknown,
         Overloaded,
         QuorateError,
+        ResourceFailed,
     )
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
@@ -37,6 +38,9 @@ if TYPE_CHECKING:
     from quorate.gateway.client.handles import Handle
     from quorate.gateway.client.submissions import Submission
     from quorate.node.worker.context import Context, GiveUp
+    from quorate.node.worker.middleware import middleware as middleware
+    from quorate.node.worker.resources import Resource
+    from quorate.node.worker.resources import resource as resource
     from quorate.node.worker.schedules import schedule
     from quorate.node.worker.tasks import Handler, task
     from quorate.node.worker.worker import TaskWorker as Worker
@@ -64,6 +68,8 @@ __all__ = [
     "QueueFull",
     "QuorateError",
     "RequestRefused",
+    "Resource",
+    "ResourceFailed",
     "Submission",
     "TaskCancelled",
     "TaskExpired",
@@ -76,11 +82,21 @@ __all__ = [
 ]
 
 _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
+# Names that are in neither `quorate.node` nor `quorate.gateway`. `__all__` leaves out `resource`
+# and `middleware`, because `from quorate import *` would replace modules that have these names.
+_HOMES = {
+    "Resource": "quorate.node.worker.resources",
+    "ResourceFailed": "quorate.cluster.errors",
+    "middleware": "quorate.node.worker.middleware",
+    "resource": "quorate.node.worker.resources",
+}
 
 _compiled.prefer()
 
 
 def __getattr__(name: str) -> Any:
+    if name in _HOMES:
+        return getattr(importlib.import_module(_HOMES[name]), name)
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if name == "Worker":
@@ -90,4 +106,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted([*globals(), *__all__])
+    return sorted({*globals(), *__all__, *_HOMES})

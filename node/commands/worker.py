@@ -23,7 +23,7 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import run
-from quorate.node.worker.handlers import load_handlers
+from quorate.node.worker.handlers import Surroundings, load_handlers, surroundings_in
 from quorate.node.worker.process_exit import ProcessExit
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings, default_name
@@ -116,9 +116,10 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, log_level: str, **opt
     configure_logging(settings.name, level=log_level)
     process_exit = ProcessExit()
     handlers = load_handlers(modules or (BUILT_IN,))
+    surroundings = surroundings_in(modules, handlers.values())
     if wants_check:
         return 0
-    process_exit.status = serve(handlers.values(), settings)
+    process_exit.status = serve(handlers.values(), settings, surroundings)
     return process_exit.status
 
 
@@ -142,12 +143,17 @@ def settings_of(
     )
 
 
-def serve(handlers: Iterable[Handler[..., Any]], settings: WorkerSettings) -> int:
+def serve(
+    handlers: Iterable[Handler[..., Any]],
+    settings: WorkerSettings,
+    surroundings: Surroundings | None = None,
+) -> int:
     """Run a worker until a signal, and return the exit status."""
     start_tracing(WORKER, settings.name)
     gc.collect()
     gc.freeze()  # Exclude the imported objects, which are never freed, from garbage collection.
-    task_worker = TaskWorker(handlers, settings)
+    resources, middleware = surroundings or ((), ())
+    task_worker = TaskWorker(handlers, settings, resources=resources, middleware=middleware)
     status = run(task_worker.run_until_signal())
     if task_worker.wants_restart:
         _restart()

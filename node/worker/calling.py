@@ -16,10 +16,13 @@ from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any
 
-from quorate.node.worker.outcomes import Completed, UnreportableError, exited
+from quorate.node.worker.context import Cancellation
+from quorate.node.worker.outcomes import Completed, HandlerCancelledError, UnreportableError, exited
 from quorate.node.worker.tasks import kept_with_size
 
 Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
+
+_NOT_STOPPED = "the handler raised CancelledError, although its run was not stopped"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +35,9 @@ class Unfinished:
     work: Coroutine[Any, Any, Any]
     middleware: ExitStack[Any]
 
-    async def finish(self) -> Completed:
+    async def finish(self, cancellation: Cancellation) -> Completed:
         """Run the coroutine, and exit the middleware."""
-        return await on_loop(lambda: self.middleware, lambda: self.work)
+        return await on_loop(lambda: self.middleware, lambda: self.work, cancellation)
 
     def close(self) -> None:
         """End a run that was stopped. If `finish` has run, this does nothing."""
@@ -43,18 +46,27 @@ class Unfinished:
             raise asyncio.CancelledError
 
 
-async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]]) -> Completed:
+async def on_loop(
+    enter: Enter, call: Callable[[], Awaitable[Any]], cancellation: Cancellation
+) -> Completed:
     """Await the handler that *call* starts."""
-    with enter():
-        try:
-            # Create the coroutine only here. If it were created earlier and the run were stopped
-            # before it began, the coroutine would never be awaited.
-            result = await call()
-            while isinstance(result, CoroutineType):
-                result = await result
-        except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
-            raise exited(error) from error
-        return _completed(result)
+    try:
+        with enter():
+            try:
+                # Create the coroutine only here. If it were created earlier and the run were
+                # stopped before it began, the coroutine would never be awaited.
+                result = await call()
+                while isinstance(result, CoroutineType):
+                    result = await result
+            except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
+                raise exited(error) from error
+            except asyncio.CancelledError as error:
+                if cancellation.reason is not None:
+                    raise
+                raise HandlerCancelledError(_NOT_STOPPED) from error
+            return _completed(result)
+    except (SystemExit, KeyboardInterrupt) as error:  # Middleware has raised it.
+        raise exited(error) from error
 
 
 def on_thread(

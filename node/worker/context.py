@@ -10,7 +10,13 @@ import threading
 from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal, TypeVar
+
+from quorate.node.worker.resources import Resource
+
+T = TypeVar("T")
+
+StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown"]
 
 _MEMBERS = {"progress", "checkpoint"}
 
@@ -76,35 +82,42 @@ _EVENT_LOCK = threading.Lock()
 class Cancellation:
     """Whether a handler should stop. Set on the worker's event loop, and readable on any thread."""
 
-    __slots__ = ("_event", "_is_set")
+    __slots__ = ("_event", "reason", "was_noticed")
 
     def __init__(self) -> None:
-        self._is_set = False
+        # Why the run was stopped, or None. Reading this does not count as noticing.
+        self.reason: StopReason | None = None
+        self.was_noticed = False  # Whether the handler has learnt that it should stop.
         # Created only when `wait` is called, because few handlers call it.
         self._event: threading.Event | None = None
 
-    def set(self) -> None:
+    def set(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop."""
-        self._is_set = True
+        self.reason = reason
         if self._event is not None:
             self._event.set()
 
     def is_set(self) -> bool:
         """Whether the handler was asked to stop."""
-        return self._is_set
+        if self.reason is None:
+            return False
+        self.was_noticed = True
+        return True
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the handler is asked to stop, or for *timeout* seconds. Returns `is_set`."""
         with _EVENT_LOCK:
             event = self._event = self._event or threading.Event()
-        return self._is_set or event.wait(timeout)
+        if self.reason is None:
+            event.wait(timeout)
+        return self.is_set()
 
 
 @dataclass(slots=True, kw_only=True)
 class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
 
-    All methods can be called from any thread, and none of them blocks.
+    All methods can be called from any thread, and none of them waits for the cluster.
     """
 
     task_id: str = ""
@@ -120,18 +133,41 @@ class Context:
     scheduled_for: datetime | None = None  # When the task was due, if a schedule submitted it.
     last_checkpoint: Any = None  # The last checkpoint that an earlier attempt saved, or None.
     cancelled: Cancellation = field(default_factory=Cancellation)
+    # The value of each resource. A test can pass its own: `Context(resources={http: fake})`.
+    resources: Mapping[Resource[Any], Any] = field(default_factory=dict, repr=False)
     on_progress: Callable[[Any], None] = _ignore
     on_checkpoint: Callable[[Any], None] = _ignore
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether the handler should stop. A handler that runs on a thread should check this."""
+        """Whether the handler should stop. A handler that runs on a thread should check this.
+
+        Once the handler has read True, what it returns is not the task's result.
+        """
         return self.cancelled.is_set()
 
     @property
     def log(self) -> TaskLog:
         """A logger that adds the task's id to each message."""
         return TaskLog(log, {"task_id": self.task_id})
+
+    def get(self, resource: Resource[T]) -> T:
+        """Return the value of a `@resource`. In a handler's process, the first call opens it.
+
+        Raises:
+            LookupError: the worker does not know the resource.
+            ResourceFailed: it could not be opened in this process.
+        """
+        if not isinstance(resource, Resource):
+            raise TypeError(f"{resource!r} is not a resource: decorate it with @resource")
+        try:
+            value: T = self.resources[resource]
+        except KeyError:
+            raise LookupError(
+                f"the resource {resource.name} is not open: import it by name into a module of the"
+                " worker, or pass it in `resources` of `Worker` or `Context`"
+            ) from None
+        return value
 
     def progress(self, value: Any) -> None:
         """Report the task's progress to users. *value* replaces the previous one."""

@@ -30,8 +30,11 @@ _LEVELS = 8  # In the message to the cluster, an attribute is nested at most thi
 # The modules that call handlers.
 _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
-    for name in ("calling", "executor", "handler_process", "process_pool", "tasks")
-) | {"quorate.django.handlers"}
+    for name in (
+        "calling", "executor", "handler_process", "middleware", "open_resources", "process_pool",
+        "tasks",
+    )
+) | {"contextlib", "quorate.django.handlers", "quorate.gateway.client.middleware"}  # fmt: skip
 
 _repr = Repr()
 _repr.maxstring = _repr.maxother = ATTRIBUTE_CHARACTERS_MAX

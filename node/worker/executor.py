@@ -13,12 +13,14 @@ import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from types import MappingProxyType
 from typing import Any, Protocol
 
+from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
 from quorate.node.worker.calling import Unfinished, on_loop, on_thread
-from quorate.node.worker.context import Context, Progress
+from quorate.node.worker.context import Context, Progress, StopReason
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.outcomes import (
     STOPPED,
@@ -27,6 +29,7 @@ from quorate.node.worker.outcomes import (
     failure,
 )
 from quorate.node.worker.process_pool import Processes
+from quorate.node.worker.resources import Resource
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
@@ -62,6 +65,7 @@ class HandlerRun:
         processes: Processes,
         listener: RunListener,
         middleware: Sequence[Middleware[Context]] = (),
+        resources: Mapping[Resource[Any], Any] = MappingProxyType({}),
         variables: contextvars.Context | None = None,
     ) -> None:
         """The run gets its own copy of the context *variables*, by default of the current ones."""
@@ -70,6 +74,7 @@ class HandlerRun:
         # Older nodes do not send these two fields.
         self._argument = lease.get("argument")
         self._failed_starts = lease.get("failed_starts", 0)
+        self._timeout_seconds = lease.get("timeout")
         self._processes = processes
         self._listener = listener
         self._middleware = middleware
@@ -90,33 +95,41 @@ class HandlerRun:
             scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
             waited_seconds=lease.get("waited"),
             last_checkpoint=reporter.progress.checkpoint,
+            resources=resources,
             on_progress=reporter.on_progress,
             on_checkpoint=reporter.on_checkpoint,
         )
+        self._variables.run(current_run.set, self.context)
+
+    @property
+    def _is_stopped(self) -> bool:
+        return self.context.cancelled.reason is not None
 
     def start(self) -> None:
         """Start the handler. The listener gets its outcome."""
-        if self.context.is_cancelled:
+        if self._is_stopped:
             self._listener.on_outcome(self.context.lease_token, STOPPED)
             return
         handler, context = self._handler, self.context
         enter = partial(entered, self._middleware, context)
         call = partial(_call, handler, context, self._payload, self._argument, self._processes)
         if handler.in_process or handler.is_async:
-            self._follow(self._loop.create_task(on_loop(enter, call), context=self._variables))
+            work = on_loop(enter, call, context.cancelled)
+            self._follow(self._loop.create_task(work, context=self._variables))
         else:
             name = f"{handler.name} {context.task_id}"
             self._follow(on_thread(enter, call, self._variables, name=name))
 
-    def stop(self) -> None:
+    def stop(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop. The listener still gets its outcome.
 
         Only the first call has an effect: a second cancellation would interrupt the handler's
         cleanup.
         """
-        if self.context.is_cancelled:
+        if self._is_stopped:
             return
-        self.context.cancelled.set()
+        self._variables.copy().run(self._log_stop, reason)
+        self.context.cancelled.set(reason)
         if isinstance(self._work, asyncio.Task):  # A thread cannot be cancelled.
             self._work.cancel()
 
@@ -125,7 +138,7 @@ class HandlerRun:
 
         An async handler that still runs after `END_SECONDS` is aborted at its next `await`.
         """
-        self.stop()
+        self.stop("shutdown")
         if isinstance(self._work, asyncio.Task):
             await self._end(self._work)
         elif self._work is not None:
@@ -152,21 +165,25 @@ class HandlerRun:
         outcome: Outcome
         if work.cancelled():
             outcome = STOPPED
-        elif (error := work.exception()) is not None:
+        elif isinstance(error := work.exception(), asyncio.CancelledError) and self._is_stopped:
+            outcome = STOPPED  # A handler on a thread has raised it.
+        elif error is not None:
             outcome = self._judge_start(failure(error))
             self._variables.copy().run(self._log, outcome, error)
         elif isinstance(result := work.result(), Unfinished):
             self._continue(result)
             return
         else:
-            outcome = result
+            # A handler that knew of its stop may have returned a part of its result.
+            outcome = STOPPED if self.context.cancelled.was_noticed else result
         self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:
-        work = self._loop.create_task(unfinished.finish(), context=self._variables)
+        finishing = unfinished.finish(self.context.cancelled)
+        work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._follow(work)
-        if self.context.is_cancelled:
+        if self._is_stopped:
             work.cancel()
 
     def _judge_start(self, failed: Failed) -> Failed:
@@ -187,6 +204,13 @@ class HandlerRun:
         if self._failed_starts + 1 < UNCHECKED_STARTS_MAX:
             return failed
         return replace(failed, started=True, retry=False)
+
+    def _log_stop(self, reason: StopReason) -> None:
+        task = f"task {self.context.task_id} of type {self.context.type}"
+        if reason == "timeout":
+            log.warning("%s timed out after %g s: stopping it", task, self._timeout_seconds)
+        elif reason == "lease lost":
+            log.warning("%s lost its lease %d: stopping it", task, self.context.lease_token)
 
     def _log(self, failed: Failed, error: BaseException) -> None:
         """Log the failure with the traceback, which may come from the handler's process."""
@@ -245,7 +269,10 @@ class _Reporter:
             self.progress = replace(self.progress, **changes)
             value = self.progress.written()
             with contextlib.suppress(RuntimeError):  # The event loop is closed.
-                self._loop.call_soon_threadsafe(self._listener.on_progress, self._token, value)
+                # What the worker does next, and logs, is no part of this run.
+                self._loop.call_soon_threadsafe(
+                    self._listener.on_progress, self._token, value, context=contextvars.Context()
+                )
 
 
 # One lock is enough for all runs, because each run holds it only briefly.

@@ -1,23 +1,25 @@
 """The process that runs handlers made with `process=True`, one task at a time.
 
 It receives tasks from the worker over a socket and returns their outcomes. It exits when the socket
-closes. The worker stops a task by killing this process, so the process must not hold anything that
-needs cleanup.
+closes. The worker stops a task by killing this process, which then cannot close its resources.
 """
 
 from __future__ import annotations
 
+import contextvars
 import logging
 import os
 import socket
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from typing import Any
 
 import msgpack
 
+from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
 from quorate.gateway.wire.values import simplified
@@ -26,6 +28,7 @@ from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.handlers import import_module
+from quorate.node.worker.open_resources import ProcessResources
 from quorate.node.worker.outcomes import (
     Completed,
     Outcome,
@@ -33,6 +36,8 @@ from quorate.node.worker.outcomes import (
     exited,
     failure,
 )
+from quorate.node.worker.process_pool import ProcessSetup
+from quorate.node.worker.resources import Resource
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
 
@@ -52,15 +57,22 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     with socket.socket(fileno=descriptor) as connection:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)
-        unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
+        messages = _messages(connection)
+        setup: ProcessSetup = next(messages, {})
         lock = threading.Lock()
-        while chunk := connection.recv(_CHUNK_BYTES):
-            unpacker.feed(chunk)
-            for module, name, fields, arguments in unpacker:
+        with closing(ProcessResources(setup.get("replaced", ()))) as resources:
+            for module, name, fields, arguments in messages:
                 reporter = _Reporter(connection, lock, fields["lease_token"])
-                middleware = (partial(continued, fields.pop("trace", None)),)
-                outcome = _run(module, name, reporter.context(fields), arguments, middleware)
-                reporter.finish(outcome)
+                trace = fields.pop("trace", None)
+                context = reporter.context(fields, resources)
+                reporter.finish(_run((module, name), context, arguments, setup, trace))
+
+
+def _messages(connection: socket.socket) -> Iterator[Any]:
+    unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
+    while chunk := connection.recv(_CHUNK_BYTES):
+        unpacker.feed(chunk)
+        yield from unpacker
 
 
 class _Reporter:
@@ -76,12 +88,13 @@ class _Reporter:
         self._lock = lock
         self._token = token
 
-    def context(self, fields: dict[str, Any]) -> Context:
+    def context(self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any]) -> Context:
         """Create the run's context, whose progress and checkpoints are sent to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
         return Context(
             **fields,
             scheduled_for=scheduled_for,
+            resources=resources,
             on_progress=lambda value: self._send("progress", value),
             on_checkpoint=lambda value: self._send("checkpoint", value),
         )
@@ -107,23 +120,39 @@ class _Reporter:
 
 
 def _run(
-    module: str,
-    name: str,
+    place: tuple[str, str],
     context: Context,
     arguments: dict[str, Any],
-    middleware: Sequence[Middleware[Context]],
+    setup: ProcessSetup,
+    trace: Mapping[str, str] | None,
 ) -> Outcome:
     try:
-        handler = _find(module, name)
+        # Import outside the run, so that later runs inherit the context variables that modules set.
+        handler = _find(*place)
+        own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        with entered(middleware, context):
-            return Completed(handler.call(context, arguments))
+        middleware = (partial(continued, trace), *own)
+        return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))
     except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
         return failure(error)
+
+
+def _call(
+    handler: Handler[..., Any],
+    context: Context,
+    arguments: dict[str, Any],
+    middleware: Sequence[Middleware[Context]],
+) -> Completed:
+    current_run.set(context)
+    with entered(middleware, context):
+        try:
+            return Completed(handler.call(context, arguments))
+        except SystemExit as error:
+            raise exited(error) from error
 
 
 def _find(module: str, name: str) -> Handler[..., Any]:

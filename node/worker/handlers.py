@@ -1,4 +1,4 @@
-"""Finds the handlers in a program's modules, and maps each task type to its handler."""
+"""Finds the handlers, resources and middleware in a program's modules."""
 
 from __future__ import annotations
 
@@ -6,12 +6,22 @@ import importlib
 import inspect
 import sys
 from collections.abc import Callable, Iterable
+from operator import attrgetter
 from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.logs import enable_loggers
+from quorate.node.worker.middleware import RunMiddleware
+from quorate.node.worker.resources import Resource, offers_resource
 from quorate.node.worker.tasks import Handler
+
+
+class Surroundings(NamedTuple):
+    """The resources and the middleware of some modules, in the order of their definitions."""
+
+    resources: list[Resource[Any]]
+    middleware: list[RunMiddleware]
 
 
 def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any]]:
@@ -41,16 +51,36 @@ def handlers_in(modules: Iterable[ModuleType]) -> dict[str, Handler[..., Any]]:
         ConfigurationError: two functions handle the same type.
     """
     values = (value for module in modules for value in vars(module).values())
-    return by_type(value for value in values if isinstance(value, Handler))
+    return by_type(value for value in values if issubclass(type(value), Handler))
+
+
+def surroundings_in(
+    module_names: Iterable[str], handlers: Iterable[Handler[..., Any]] = ()
+) -> Surroundings:
+    """Collect the resources and middleware of imported modules, and of those of *handlers*."""
+    names = dict.fromkeys((*module_names, *(each.function.__module__ for each in handlers)))
+    namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in names)
+    values = {id(value): value for each in namespaces for value in list(each.values())}.values()
+    resources = dict.fromkeys(
+        value.__quorate_resource__() for value in values if offers_resource(value)
+    )
+    middleware: list[RunMiddleware] = []
+    for value in values:
+        is_middleware = type(value) is RunMiddleware  # `isinstance` would evaluate lazy objects.
+        if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
+            middleware.append(value)
+    in_order = attrgetter("number")
+    return Surroundings(sorted(resources, key=in_order), sorted(middleware, key=in_order))
 
 
 def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
     """Import the modules and collect their handlers, by task type.
 
     Raises:
-        ConfigurationError: a module was not found, or has no handler.
+        ConfigurationError: a module was not found, or has nothing for a worker, or no module has
+            a handler.
     """
-    modules = []
+    modules = {}
     for name in module_names:
         missing = (
             f"there is no module {name!r} in the working directory or on the Python path:"
@@ -59,16 +89,17 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
         if not all(name.split(".")):
             raise ConfigurationError(missing)
         try:
-            module = import_module(name)
+            modules[name] = import_module(name)
         except ModuleNotFoundError as error:
             if error.name is None or not f"{name}.".startswith(f"{error.name}."):
                 raise  # The module exists, but imports a missing module, which the traceback names.
             raise ConfigurationError(missing) from None
-        if not handlers_in([module]):
+    handlers = handlers_in(modules.values())
+    for name, module in modules.items():
+        if not handlers or not any(map(_is_for_worker, vars(module).values())):
             where = getattr(module, "__file__", None) or "no file"
             raise ConfigurationError(f"module {name!r}, found in {where}, has no @task handler")
-        modules.append(module)
-    return handlers_in(modules)
+    return handlers
 
 
 def import_module(name: str) -> ModuleType:
@@ -82,6 +113,10 @@ def import_module(name: str) -> ModuleType:
     if is_new:
         enable_loggers()
     return module
+
+
+def _is_for_worker(value: object) -> bool:
+    return issubclass(type(value), Handler | RunMiddleware) or offers_resource(value)
 
 
 def _is_same(one: Callable[..., Any], other: Callable[..., Any]) -> bool:

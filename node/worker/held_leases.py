@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol
 
 from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
 from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
+from quorate.node.worker.context import StopReason
 from quorate.node.worker.outcomes import Completed, Outcome, UnreportableError, failure
 
 log = logging.getLogger(__name__)
@@ -25,6 +26,8 @@ FAILURES_MAX: Final = 10
 BATCH_RESULTS_MAX: Final = 256
 # A result larger than this is sent in its own call, not in a batch.
 BATCHED_BYTES_MAX: Final = 2 << 10
+# The cluster counts a timeout from the lease, which may reach the worker this much later.
+DELIVERY_SECONDS: Final = 1.0
 
 
 class Hold(Enum):
@@ -218,6 +221,16 @@ class HeldLeases:
                 self._calls.actions.append(Stop(token))
                 stopped.append(token)
         return tuple(stopped)
+
+    def stop_reason(self, token: int) -> StopReason:
+        """Why the run of this lease is stopped. The cluster does not say why a lease is lost."""
+        held = self._by_token[token]
+        if held.hold is not LOST:
+            return "cancelled"
+        timeout = held.lease.get("timeout")
+        if timeout is not None and self._clock() - held.since > timeout - DELIVERY_SECONDS:
+            return "timeout"
+        return "lease lost"
 
     def _start(self, held: HeldLease, now: float) -> None:
         self._free_slots -= 1

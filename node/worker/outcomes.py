@@ -66,6 +66,13 @@ class HandlerExitedError(Exception):
     """
 
 
+class HandlerCancelledError(Exception):
+    """An async handler raised `CancelledError`, although the worker had not stopped it.
+
+    This happens, for example, if it awaits an asyncio task that something else has cancelled.
+    """
+
+
 def exited(error: SystemExit | KeyboardInterrupt) -> HandlerExitedError:
     """Return the failure of a handler that raised *error*. Its `__cause__` is *error*."""
     how = (

@@ -15,7 +15,7 @@ import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypedDict
 
 import msgpack
 
@@ -41,6 +41,13 @@ _BOOT = (
 log = logging.getLogger(__name__)
 
 
+class ProcessSetup(TypedDict, total=False):
+    """What a handler's process must know of its worker. It is the first message that it gets."""
+
+    middleware: list[tuple[str, str]]  # The module and the name of each.
+    replaced: list[str]  # The names of the resources that the worker replaces.
+
+
 class Processes:
     """A worker's handler processes, one for each concurrent `run`.
 
@@ -49,12 +56,18 @@ class Processes:
     """
 
     def __init__(
-        self, name: str, *, runs_max: int | None = None, memory_bytes_max: int | None = None
+        self,
+        name: str,
+        *,
+        runs_max: int | None = None,
+        memory_bytes_max: int | None = None,
+        setup: ProcessSetup | None = None,
     ) -> None:
         for limit, value in (("runs", runs_max), ("memory_bytes", memory_bytes_max)):
             if value is not None and value < 1:
                 raise ConfigurationError(f"process_{limit}_max must be at least 1, not {value}")
         self._name = name
+        self._setup = setup or {}
         self._runs_max = runs_max
         self._memory_bytes_max = memory_bytes_max
         self._idle: list[_Process] = []
@@ -77,7 +90,7 @@ class Processes:
                 f"the handler of {handler.name!r} is in the main module, which handler"
                 " processes cannot import: move it to another module"
             )
-        process = self._idle.pop() if self._idle else await _Process.start(self._name)
+        process = self._idle.pop() if self._idle else await _Process.start(self._name, self._setup)
         try:
             result = await process.run((module, handler.function.__qualname__), context, arguments)
         except BaseException:
@@ -135,7 +148,7 @@ class _Process:
         self._unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
 
     @classmethod
-    async def start(cls, name: str) -> Self:
+    async def start(cls, name: str, setup: ProcessSetup) -> Self:
         """Start a process in its own Unix session, so that only the worker gets Ctrl-C."""
         ours, theirs = socket.socketpair()
         level = logging.getLevelName(logging.getLogger().getEffectiveLevel()).lower()
@@ -153,6 +166,7 @@ class _Process:
                 ours.close()
                 raise ProcessFailedError(f"cannot start a process: {error}") from error
         reader, writer = await asyncio.open_unix_connection(sock=ours)
+        writer.write(msgpack.packb(setup))
         return cls(process, reader, writer)
 
     async def run(self, place: Sequence[str], context: Context, arguments: dict[str, Any]) -> Any:

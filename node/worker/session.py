@@ -18,6 +18,7 @@ from typing import Any
 
 from quorate.node.worker.actions import NOW, Action, Ask, Calls, Joined, MoveOn, Object
 from quorate.node.worker.ahead import Ahead
+from quorate.node.worker.context import StopReason
 from quorate.node.worker.description import CHILD_PROCESSES, Description
 from quorate.node.worker.held_leases import HeldLeases, Hold
 from quorate.node.worker.outcomes import Outcome
@@ -119,8 +120,7 @@ class Session:
 
     def ordered(self, orders: Object) -> None:
         """Stop the tasks that the cluster reports as lost or cancelled, and drain if it asks."""
-        if lost := self._lose(orders["lost"]):
-            log.warning("leases lost: %s; stopping their tasks", ", ".join(map(str, lost)))
+        self._lose(orders["lost"])
         if orders["cancel"]:
             self.leases.cancel(frozenset(orders["cancel"]))
         if orders["drain"]:
@@ -170,6 +170,10 @@ class Session:
             self._leave_if_done()
         if self._ahead.has_changed:
             self._offer_ahead()
+
+    def stop_reason(self, token: int) -> StopReason:
+        """Why the action `Stop` stops the run of this lease."""
+        return "shutdown" if self._has_given_up else self.leases.stop_reason(token)
 
     def return_overdue(self) -> float:
         """Give tasks that have waited too long for a slot back to the cluster.

@@ -24,6 +24,7 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
+from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
 from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.blocked_runs import BlockedRuns
@@ -32,8 +33,10 @@ from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.handlers import by_type
 from quorate.node.worker.heartbeat import Beat, HeartbeatSender
+from quorate.node.worker.middleware import RunMiddleware, checked
+from quorate.node.worker.open_resources import Resources, WorkerResources
 from quorate.node.worker.outcomes import Failed, Outcome
-from quorate.node.worker.process_pool import Processes
+from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.session import Session
 from quorate.node.worker.tasks import Handler, options_of, queues_of
 from quorate.node.worker.traces import traced
@@ -82,8 +85,18 @@ class WorkerSettings:
 class TaskWorker:
     """Runs the tasks for which it has handlers, at most one per slot at a time."""
 
-    def __init__(self, handlers: Iterable[Handler[..., Any]], settings: WorkerSettings) -> None:
+    def __init__(
+        self,
+        handlers: Iterable[Handler[..., Any]],
+        settings: WorkerSettings,
+        *,
+        resources: Resources = (),
+        middleware: Iterable[RunMiddleware] = (),
+    ) -> None:
         """Create the worker. `run` starts it.
+
+        It opens the *resources* in their order. A mapping gives the value that replaces each one,
+        or the resource to open for it. The first *middleware* is the outermost.
 
         Raises:
             ConfigurationError: a URL or a limit is invalid, or two handlers have the same type.
@@ -91,22 +104,9 @@ class TaskWorker:
         self._handlers = by_type(handlers)
         self._settings = settings
         self._urls = parse_urls(settings.urls)
-        queues = queues_of(self._handlers) if settings.queues is None else settings.queues
-        self._session = Session(
-            Description(
-                name=settings.name,
-                slots=settings.slots,
-                queues=tuple(queues),
-                types=tuple(sorted(self._handlers)),
-                tags=tuple(settings.tags),
-                code_version=settings.code_version,
-                options=options_of(self._handlers),
-                has_child_processes=all(each.in_process for each in self._handlers.values()),
-                lease_ahead=settings.lease_ahead,
-            ),
-            new_id,
-            time.monotonic,
-        )
+        self._resources = WorkerResources(resources, on_failure=self.stop)
+        self._own_middleware = checked(middleware)
+        self._session = Session(_describe(self._handlers, settings), new_id, time.monotonic)
         self._credentials = Credentials.given(
             settings.token, settings.ca_file, settings.client_cert, settings.client_key
         )
@@ -117,18 +117,29 @@ class TaskWorker:
             settings.name,
             runs_max=settings.process_runs_max,
             memory_bytes_max=settings.process_memory_bytes_max,
+            setup=self._process_setup(),
         )
         self._is_acting = self._is_batch_planned = False
         self._overdue: asyncio.TimerHandle | None = None
         self._heartbeats: HeartbeatSender | None = None
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
         self._changed = asyncio.Event()
+        self._is_stopping = asyncio.Event()
         self._has_joined = False
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
 
+    def _process_setup(self) -> ProcessSetup:
+        if not any(each.in_process for each in self._handlers.values()):
+            return {}
+        return {
+            "middleware": [each.place() for each in self._own_middleware],
+            "replaced": self._resources.replaced,
+        }
+
     def stop(self) -> None:
         """Accept no new tasks, let running ones finish within the drain time, and deregister."""
+        self._is_stopping.set()
         self._session.drain()
         self._act()
 
@@ -154,11 +165,20 @@ class TaskWorker:
 
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
+            ResourceFailed: a resource could not be opened, or failed later.
         """
         self._loop = asyncio.get_running_loop()
-        self._middleware = (traced, Waiting(self._settings.slots).watch)
+        # This wraps the wait for a handler's process. The program's middleware runs in the process.
+        self._process_middleware = (traced, Waiting(self._settings.slots).watch)
+        self._middleware = (*self._process_middleware, *self._own_middleware)
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
+        async with self._resources:
+            await unless_set(self._is_stopping, self._resources.open())
+            if not self._is_stopping.is_set():
+                await self._work()
+
+    async def _work(self) -> None:
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
             linking = asyncio.create_task(self._link.run())
@@ -343,7 +363,7 @@ class TaskWorker:
                 self._link.ask(action)
             case Stop(token):
                 if run := self._runs.get(token):
-                    run.stop()
+                    run.stop(self._session.stop_reason(token))
             case Joined(worker_id, heartbeat_seconds):
                 self._has_joined = True
                 self._changed.set()
@@ -366,7 +386,8 @@ class TaskWorker:
             lease,
             processes=self._processes,
             listener=self,
-            middleware=self._middleware,
+            middleware=self._process_middleware if handler.in_process else self._middleware,
+            resources=self._resources.values,
             variables=self._variables,
         )
         try:
@@ -375,3 +396,17 @@ class TaskWorker:
         # a task that is not running.
         except RuntimeError as reason:
             self.on_outcome(token, Failed(f"the handler could not be started: {reason}"))
+
+
+def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
+    return Description(
+        name=settings.name,
+        slots=settings.slots,
+        queues=tuple(queues_of(handlers) if settings.queues is None else settings.queues),
+        types=tuple(sorted(handlers)),
+        tags=tuple(settings.tags),
+        code_version=settings.code_version,
+        options=options_of(handlers),
+        has_child_processes=all(each.in_process for each in handlers.values()),
+        lease_ahead=settings.lease_ahead,
+    )

@@ -14,10 +14,16 @@ from quorate.node.worker.worker import TaskWorker, WorkerSettings
 
 @contextlib.asynccontextmanager
 async def working(
-    url: str, *handlers: Handler[..., Any], name: str = "worker", **settings: Any
+    url: str,
+    *handlers: Handler[..., Any],
+    name: str = "worker",
+    resources: Any = (),
+    middleware: Any = (),
+    **settings: Any,
 ) -> AsyncIterator[TaskWorker]:
     """Run a worker, and stop it at the end. *url* may be a comma-separated list of URLs."""
-    worker = TaskWorker(handlers, WorkerSettings(urls=url, name=name, **settings))
+    chosen = WorkerSettings(urls=url, name=name, **settings)
+    worker = TaskWorker(handlers, chosen, resources=resources, middleware=middleware)
     running = asyncio.create_task(worker.run())
     try:
         yield worker

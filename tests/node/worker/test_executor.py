@@ -299,7 +299,7 @@ async def test_a_handler_that_catches_its_cancellation_does_not_hold_its_worker(
     assert cancellations == 1
 
 
-async def test_a_stopped_thread_is_told_and_its_work_counts() -> None:
+async def test_what_a_thread_returns_after_it_was_told_to_stop_is_no_result() -> None:
     begun = threading.Event()
     one = run_of(until_cancelled, begun)
     one.run.start()
@@ -307,7 +307,32 @@ async def test_a_stopped_thread_is_told_and_its_work_counts() -> None:
 
     one.run.stop()
 
-    assert await one.ended() == Completed("what was done so far")
+    assert await one.ended() == STOPPED
+
+
+async def test_the_result_of_a_thread_that_never_learnt_of_its_stop_counts():
+    may_end = threading.Event()
+    one = run_of(task("unaware")(lambda _context: may_end.wait(10)), None)
+    one.run.start()
+
+    one.run.stop()
+    may_end.set()
+
+    assert await one.ended() == Completed(True)
+
+
+async def test_a_cancelled_error_from_inside_a_handler_is_a_failure_as_any_other(caplog):
+    @task("awaits_cancelled")
+    async def awaits_cancelled(_context):
+        cancelled = asyncio.get_running_loop().create_future()
+        cancelled.cancel()
+        await cancelled
+
+    outcome = await run_of(awaits_cancelled, None).outcome()
+
+    assert outcome.error.startswith("HandlerCancelledError: the handler raised CancelledError")
+    assert "await cancelled" in outcome.exception["traceback"]
+    assert "await cancelled" in caplog.text
 
 
 async def test_a_run_stopped_before_it_began_never_begins() -> None:

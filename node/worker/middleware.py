@@ -1,0 +1,113 @@
+"""The `@middleware` decorator, for code that runs around each run of a handler.
+
+It gives a generator the form of all middleware (`gateway/client/middleware.py`), and does no I/O.
+"""
+
+from __future__ import annotations
+
+import inspect
+import itertools
+import sys
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import update_wrapper
+from typing import Any
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.node.worker.context import Context
+from quorate.node.worker.resources import name_of
+
+_numbers = itertools.count()
+
+
+class RunMiddleware:
+    """A generator that runs around each run. Calling it returns a context manager for one run."""
+
+    def __init__(self, function: Callable[[Context], Any]) -> None:
+        """Raises `TypeError` if *function* is not a plain generator that takes the context."""
+        self.name = name_of(function)
+        self.number = next(_numbers)  # The middleware that is defined first is the outermost.
+        inner = inspect.unwrap(function)
+        if inspect.isasyncgenfunction(inner):
+            raise TypeError(
+                f"the middleware {self.name} is async, but it also runs around plain handlers:"
+                " write `def`, which works for async handlers too"
+            )
+        if not inspect.isgeneratorfunction(inner):
+            raise TypeError(f"the middleware {self.name} must `yield` where the handler runs")
+        try:
+            inspect.signature(function).bind(None)
+        except TypeError:
+            raise TypeError(f"the middleware {self.name} must take only the context") from None
+        self.function = function
+        update_wrapper(self, function, updated=())
+
+    def __call__(self, context: Context) -> _Around:
+        return _Around(self.name, self.function(context))
+
+    def __repr__(self) -> str:
+        return f"<middleware {self.name}>"
+
+    def place(self) -> tuple[str, str]:
+        """The module and the name by which a handler's process can import this middleware.
+
+        Raises:
+            ConfigurationError: no module has it, or only the main module.
+        """
+        for module in (self.function.__module__, *sys.modules):
+            names = {} if module == "__main__" else getattr(sys.modules.get(module), "__dict__", {})
+            for name, value in list(names.items()):
+                if value is self:
+                    return module, name
+        raise ConfigurationError(
+            f"the processes of handlers with process=True cannot import the middleware {self.name}:"
+            " move it to the top level of a module other than the main one"
+        )
+
+
+def middleware(function: Callable[[Context], Iterator[None]], /) -> RunMiddleware:
+    """Make middleware of a generator that takes the context, and yields where the handler runs.
+
+    It runs on the handler's own thread, asyncio task or process. The handler's exception is raised
+    at the `yield`. The middleware may raise another one in its place, but cannot suppress it.
+    """
+    return RunMiddleware(function)
+
+
+def checked(items: Iterable[RunMiddleware]) -> tuple[RunMiddleware, ...]:
+    """Return *items* without repetitions. Raises `TypeError` if one is not middleware."""
+    found = tuple(items)
+    for each in found:
+        if not isinstance(each, RunMiddleware):
+            raise TypeError(f"{each!r} is not middleware: decorate it with @middleware")
+    return tuple(dict.fromkeys(found))
+
+
+class _Around:
+    """Like `contextmanager`, but it never suppresses, and the generator need not yield."""
+
+    __slots__ = ("_generator", "_has_yielded", "_name")
+
+    def __init__(self, name: str, generator: Generator[None, None, None]) -> None:
+        self._name = name
+        self._generator = generator
+
+    def __enter__(self) -> None:
+        self._has_yielded = next(self._generator, self) is not self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        if not self._has_yielded:
+            return
+        frames = None if error is None else error.__traceback__
+        try:
+            next(self._generator) if error is None else self._generator.throw(error)
+        except StopIteration:
+            return
+        except BaseException as raised:
+            if raised is error:
+                return
+            raise
+        finally:
+            if error is not None:  # Leave the middleware's frames out of the handler's traceback.
+                error.__traceback__ = frames
+        self._generator.close()
+        raise RuntimeError(f"the middleware {self._name} must yield only once")

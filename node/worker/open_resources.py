@@ -1,0 +1,217 @@
+"""Opens and closes resources: all at once in a worker, and on first use in a handler's process.
+
+A resource is closed on the thread or asyncio task that opened it, as SQLite and task groups
+require. Plain resources never run on the worker's event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import contextvars
+import logging
+import threading
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from typing import Any, Self
+
+from quorate.cluster.errors import ResourceFailed
+from quorate.gateway.client.portal import Portal
+from quorate.node.worker.exceptions import frames_of_handler, message_of
+from quorate.node.worker.resources import OffersResource, Resource, offers_resource
+
+CLOSE_SECONDS = 10.0  # How long a worker waits for each resource to close.
+
+# The resources to open, or a mapping of each resource to the value or resource that replaces it.
+Resources = Iterable[OffersResource] | Mapping[Resource[Any], object]
+
+log = logging.getLogger(__name__)
+
+
+class WorkerResources:
+    """The resources of a worker. Leaving the context manager closes them, in reverse order."""
+
+    def __init__(self, resources: Resources, *, on_failure: Callable[[], None]) -> None:
+        """*on_failure* is called if an open resource fails, for example in a background task.
+
+        Raises:
+            TypeError: an item is not a resource.
+        """
+        given = list(resources)
+        for each in given:
+            if not offers_resource(each):
+                raise TypeError(f"{each!r} is not a resource: decorate it with @resource")
+        self._sources: dict[Resource[Any], object]
+        if isinstance(resources, Mapping):
+            self._sources = dict(resources.items())
+        else:
+            offered = [each.__quorate_resource__() for each in given]
+            self._sources = {each: each for each in offered}
+        self.values: dict[Resource[Any], Any] = {}
+        self._on_failure = on_failure
+        self._held: list[_Held] = []
+
+    @property
+    def replaced(self) -> list[str]:
+        """The names of the resources that something else replaces."""
+        return [each.name for each, source in self._sources.items() if source is not each]
+
+    async def open(self) -> None:
+        """Open the resources, one after the other.
+
+        Raises:
+            ResourceFailed: one could not be opened.
+        """
+        for each, source in self._sources.items():
+            if isinstance(source, Resource):
+                self._held.append(_Held(source, self._on_failure))
+                self.values[each] = await self._held[-1].opened()
+            else:
+                self.values[each] = source
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
+        held, self._held = self._held, []
+        for each in reversed(held):
+            await each.close()
+        failures = [each.failure for each in held if each.failure is not None]
+        if failures and error is None:
+            raise failures[0]
+
+
+class ProcessResources(dict[Resource[Any], Any]):
+    """The resources of a handler's process. Each is opened when a handler first asks for it."""
+
+    def __init__(self, replaced: Collection[str]) -> None:
+        """*replaced* names the resources that the worker replaces. They are never opened."""
+        self._replaced = replaced
+        self._lock = threading.RLock()  # A handler may use several threads.
+        self._closing = contextlib.ExitStack()
+        self._portal = Portal("quorate-resources")  # Its loop holds the async resources.
+
+    def __missing__(self, resource: Resource[Any]) -> Any:
+        if resource.name in self._replaced:
+            raise ResourceFailed(
+                f"the resource {resource.name} is replaced, and a handler's process cannot get"
+                " the replacement: run the handler without process=True"
+            )
+        with self._lock:
+            if resource not in self:
+                # The resource outlives the run, so it must not keep the run's context variables.
+                variables = contextvars.Context()
+                self[resource] = variables.run(self._open, resource, variables)
+            return self[resource]
+
+    def close(self) -> None:
+        """Close the resources, in reverse order."""
+        self._closing.close()
+
+    def _open(self, resource: Resource[Any], variables: contextvars.Context) -> Any:
+        if resource.is_async:
+            held, value = self._portal.run(_hold(resource))
+            self._closing.callback(lambda: self._portal.run(held.close()))
+            return value
+        try:
+            manager = resource.manager()
+            value = manager.__enter__()
+        except Exception as error:
+            raise _failure(resource, "could not be opened", error) from error
+        self._closing.callback(variables.run, _exit, resource, manager)
+        return value
+
+
+class _Held:
+    """One resource, and the asyncio task that opens it, keeps it open and closes it."""
+
+    def __init__(self, resource: Resource[Any], on_failure: Callable[[], None]) -> None:
+        self.failure: ResourceFailed | None = None
+        self._resource = resource
+        self._on_failure = on_failure
+        self._value: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._may_close = asyncio.Event()
+        self._task = asyncio.create_task(self._keep())
+
+    async def opened(self) -> Any:
+        await asyncio.wait((self._value, self._task), return_when=asyncio.FIRST_COMPLETED)
+        if self._value.done():
+            return self._value.result()
+        raise self.failure or ResourceFailed(f"the resource {self._resource.name} was cancelled")
+
+    async def close(self) -> None:
+        self._may_close.set()
+        if not self._value.done():
+            self._task.cancel()
+        _, running = await asyncio.wait([self._task], timeout=CLOSE_SECONDS)
+        if running:
+            name = self._resource.name
+            log.warning("the resource %s did not close within %g s", name, CLOSE_SECONDS)
+            self._task.cancel()
+
+    async def _keep(self) -> None:
+        resource = self._resource
+        try:
+            async with resource.manager() if resource.is_async else _on_thread(resource) as value:
+                self._value.set_result(value)
+                await self._may_close.wait()
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - The user's code may raise any.
+            if self._may_close.is_set():
+                _log(resource, "could not be closed", error)
+                return
+            what = "failed" if self._value.done() else "could not be opened"
+            _log(resource, what, error)
+            self.failure = _failure(resource, what, error)
+            self._on_failure()
+
+
+async def _hold(resource: Resource[Any]) -> tuple[_Held, Any]:
+    held = _Held(resource, lambda: None)
+    return held, await held.opened()
+
+
+@contextlib.asynccontextmanager
+async def _on_thread(resource: Resource[Any]) -> AsyncIterator[Any]:
+    """Open and close a plain resource on a daemon thread, which does not delay an exit."""
+    opened: concurrent.futures.Future[Any] = concurrent.futures.Future()
+    closed: concurrent.futures.Future[None] = concurrent.futures.Future()
+    for each in (opened, closed):
+        each.set_running_or_notify_cancel()  # From now on, nothing can cancel it.
+    may_close = threading.Event()
+
+    def keep() -> None:
+        try:
+            with resource.manager() as value:
+                opened.set_result(value)
+                may_close.wait()
+        except BaseException as error:  # noqa: BLE001 - It is raised again on the event loop.
+            (closed if opened.done() else opened).set_exception(error)
+        else:
+            closed.set_result(None)
+
+    variables = contextvars.copy_context()
+    threading.Thread(target=variables.run, args=(keep,), name=resource.name, daemon=True).start()
+    try:
+        yield await asyncio.wrap_future(opened)
+    finally:
+        may_close.set()
+    await asyncio.wrap_future(closed)
+
+
+def _exit(resource: Resource[Any], manager: Any) -> None:
+    try:
+        manager.__exit__(None, None, None)
+    except Exception as error:  # noqa: BLE001 - The other resources must still be closed.
+        _log(resource, "could not be closed", error)
+
+
+def _log(resource: Resource[Any], what: str, error: BaseException) -> None:
+    raised = (type(error), error, frames_of_handler(error))
+    log.error("the resource %s %s", resource.name, what, exc_info=raised)
+
+
+def _failure(resource: Resource[Any], what: str, error: BaseException) -> ResourceFailed:
+    reason = f"{type(error).__name__}: {message_of(error)}"
+    failure = ResourceFailed(f"the resource {resource.name} {what}: {reason}")
+    failure.__cause__ = error
+    return failure
