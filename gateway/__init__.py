@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
     from quorate.gateway.client.declarations import Limit, Queue
+    from quorate.gateway.client.defaults import configure
     from quorate.gateway.client.errors import (
         ClusterFull,
         EventsGone,
@@ -59,6 +60,7 @@ __all__ = [
     "TaskExpired",
     "TaskFailed",
     "TaskUnknown",
+    "configure",
 ]
 
 _HOMES = {
@@ -69,6 +71,7 @@ _HOMES = {
     "Limit": "quorate.gateway.client.declarations",
     "Queue": "quorate.gateway.client.declarations",
     "Submission": "quorate.gateway.client.submissions",
+    "configure": "quorate.gateway.client.defaults",
     **dict.fromkeys(
         ("NoQuorum", "NotCommitted", "OutcomeUnknown", "Overloaded", "QuorateError"),
         "quorate.cluster.errors",

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
     from quorate.gateway.client.declarations import Limit, Queue
+    from quorate.gateway.client.defaults import configure
     from quorate.gateway.client.errors import (
         ClusterFull,
         EventsGone,
@@ -77,6 +78,7 @@ __all__ = [
     "TaskUnknown",
     "Worker",
     "WorkerSettings",
+    "configure",
     "schedule",
     "task",
 ]

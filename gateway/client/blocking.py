@@ -6,9 +6,12 @@ that loop, so concurrent calls from many threads are sent together.
 
 from __future__ import annotations
 
+import asyncio
 import atexit
+import sys
+import warnings
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
 from types import TracebackType
 from typing import (
@@ -23,18 +26,22 @@ from typing import (
 )
 
 from quorate.gateway.client.blocking_methods import blocking, iterating
-from quorate.gateway.client.client import Client
-from quorate.gateway.client.failover import PATIENCE_SECONDS
+from quorate.gateway.client.client import Client, many_tasks, one_task
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
-from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable
+from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_BLOCKS_LOOP = (
+    "a blocking call of Quorate stops the running event loop until it returns:"
+    " use `await handler.asubmit(...)` or `Client` in async code"
+)
 
 
 class BlockingHandle(Generic[R]):
@@ -82,20 +89,16 @@ class BlockingClient(BlockingSchedules):
 
     def __init__(
         self,
-        urls: str | Iterable[str],
+        urls: str | Iterable[str] | None = None,
         *,
-        patience_seconds: float = PATIENCE_SECONDS,
+        patience_seconds: float | None = None,
         traceparent: Callable[[], str | None] | None = None,
         token: str | None = None,
         ca_file: str | Path | None = None,
         client_cert: str | Path | None = None,
         client_key: str | Path | None = None,
     ) -> None:
-        """Create a client for the cluster with nodes at *urls*, as `Client` does.
-
-        *traceparent* is called on the client's thread, with the context variables of the thread
-        that submits.
-        """
+        """Create a client for the cluster with nodes at *urls*, as `Client` does."""
         self._original = Client(
             urls,
             patience_seconds=patience_seconds,
@@ -105,7 +108,7 @@ class BlockingClient(BlockingSchedules):
             client_cert=client_cert,
             client_key=client_key,
         )
-        self._portal = Portal("quorate-client")
+        self._portal = _WarningPortal("quorate-client")
         self._finalizer = weakref.finalize(self, _close, self._original, self._portal)
         # With `atexit` on, the finalizer would close the client before the program's own exit hooks
         # run.
@@ -145,11 +148,17 @@ class BlockingClient(BlockingSchedules):
         self, task: Submittable[..., Any] | str, /, *args: Any, **kwargs: Any
     ) -> BlockingHandle[Any]:
         """Submit a task, as `Client.submit` does."""
-        return self._wrap(self._portal.run(self._original.submit(task, *args, **kwargs)))
+        outgoing = one_task(submission_of(task, *args, **kwargs))
+        with self._original._middleware(outgoing):
+            return self._wrap(self._portal.run(self._original._send_one(outgoing)))
 
     def submit_many(self, submissions: Iterable[Submission[R]]) -> list[BlockingHandle[R]]:
         """Submit up to 1,000 tasks atomically, as `Client.submit_many` does."""
-        handles = self._portal.run(self._original.submit_many(submissions))
+        outgoing = many_tasks(submissions)
+        if not outgoing.tasks:
+            return []
+        with self._original._middleware(outgoing):
+            handles = self._portal.run(self._original._send_many(outgoing))
         return [self._wrap(handle) for handle in handles]
 
     @overload
@@ -210,6 +219,35 @@ class BlockingClient(BlockingSchedules):
 
     def _wrap(self, handle: Handle[R]) -> BlockingHandle[R]:
         return BlockingHandle(handle, self)
+
+
+def keep_open_at_exit(client: BlockingClient) -> None:
+    """Leave *client* open when the program exits, so that every exit hook can use it."""
+    _clients.discard(client)
+
+
+class _WarningPortal(Portal):
+    """Warns when a call first blocks a running event loop."""
+
+    _has_warned = False
+
+    def run(self, work: Coroutine[Any, Any, R]) -> R:
+        if not self._has_warned and asyncio._get_running_loop() is not None:
+            self._has_warned = True
+            try:
+                warnings.warn(_BLOCKS_LOOP, RuntimeWarning, stacklevel=_level_of_program())
+            except RuntimeWarning:  # The program has turned warnings into errors.
+                work.close()
+                raise
+        return super().run(work)
+
+
+def _level_of_program() -> int:
+    """The `stacklevel` of the nearest frame outside Quorate, as the calling function counts."""
+    level, frame = 1, sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("quorate."):
+        level, frame = level + 1, frame.f_back
+    return level
 
 
 def _close(client: Client, portal: Portal) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Literal, TypedDict, Unpack
 
 from quorate.gateway.client.backup import save_backup
+from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
 from quorate.gateway.schema.timestamps import PointInTime, of_caller
@@ -25,8 +26,12 @@ SEARCH_SECONDS = 70.0  # Longer than the minute after which a node gives up a se
 class Calls:
     """Base class: sends one request, or goes through a paginated list."""
 
-    def __init__(self, caller: Caller) -> None:
-        self._caller = caller
+    def __init__(self, callers: Callers | DefaultCallers) -> None:
+        self._callers = callers
+
+    @property
+    def _caller(self) -> Caller:
+        return self._callers.current().of_running_loop()
 
     async def call(
         self,

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import partial
+from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overload
 
+from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.calls import Pages, Queues
-from quorate.gateway.client.credentials import Credentials
-from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.defaults import ClientOptions, ClientSettings
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
-from quorate.gateway.client.middleware import Middleware, Outgoing, entered
+from quorate.gateway.client.middleware import Outgoing, entered
 from quorate.gateway.client.schedules import Schedules
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
-from quorate.gateway.client.traces import traced, with_traceparent
+from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
 
@@ -28,13 +28,16 @@ R = TypeVar("R")
 
 
 class Client(Pages, Queues, FlowControl, Schedules, Work):
-    """A client for one cluster. Use it as an async context manager, or call `close`."""
+    """A client for one cluster. Event loops, threads and forked processes can share it.
+
+    To close its connections early, use it as an async context manager, or call `close`.
+    """
 
     def __init__(
         self,
-        urls: str | Iterable[str],
+        urls: str | Iterable[str] | None = None,
         *,
-        patience_seconds: float = PATIENCE_SECONDS,
+        patience_seconds: float | None = None,
         traceparent: Callable[[], str | None] | None = None,
         token: str | None = None,
         ca_file: str | Path | None = None,
@@ -43,9 +46,12 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
     ) -> None:
         """Create a client for the cluster with nodes at *urls*. It connects on the first call.
 
-        A failed call is retried on the next node for up to *patience_seconds*. *traceparent* is
-        called for each submission and returns the caller's W3C trace context, which is passed on to
-        the handler's `Context`. Programs that use OpenTelemetry do not need *traceparent*.
+        Without *urls*, each call goes to the process's default cluster, and omitted options come
+        from `configure`.
+
+        A failed call is retried on the next node for up to *patience_seconds* (30). *traceparent*
+        is called for each submission and returns the caller's W3C trace context, which is passed on
+        to the handler's `Context`. Programs that use OpenTelemetry do not need *traceparent*.
 
         *token* is needed if the nodes require tokens. The three file arguments apply to `https://`
         URLs. *ca_file* contains the CA certificates to trust instead of the system's. *client_cert*
@@ -53,11 +59,19 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         arguments is omitted, its value comes from `QUORATE_TOKEN`, `QUORATE_CA_FILE`,
         `QUORATE_CLIENT_CERT` or `QUORATE_CLIENT_KEY`.
         """
-        credentials = Credentials.given(token, ca_file, client_cert, client_key)
-        super().__init__(Caller(urls, patience_seconds=patience_seconds, credentials=credentials))
-        self._middleware: list[Middleware[Outgoing]] = [traced]
-        if traceparent is not None:
-            self._middleware.insert(0, partial(with_traceparent, traceparent))
+        options = ClientOptions(
+            patience_seconds=patience_seconds,
+            traceparent=traceparent,
+            token=token,
+            ca_file=ca_file,
+            client_cert=client_cert,
+            client_key=client_key,
+        )
+        super().__init__(
+            DefaultCallers(options)
+            if urls is None
+            else Callers(ClientSettings(parse_urls(urls), options))
+        )
 
     async def __aenter__(self) -> Self:
         return self
@@ -72,7 +86,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
 
     async def close(self) -> None:
         """Close the connections. A later call opens new ones."""
-        await self._caller.close()
+        await self._callers.close()
 
     @overload
     async def submit(
@@ -100,19 +114,9 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
                 `idempotency_key`, you can submit it again without creating a second task.
             TypeError, ValueError, OverflowError: the data cannot be serialized.
         """
-        submission = submission_of(task, *args, **kwargs)
-        # Request only the task's id, because a handle needs nothing else.
-        outgoing = Outgoing([submission.body()], {"prefer": MINIMAL})
-        with entered(self._middleware, outgoing):
-            answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
-        task_id, is_duplicate = answer.value["task_id"], "duplicate" in answer.value
-        return Handle(
-            self,
-            task_id,
-            is_duplicate=is_duplicate,
-            known_index=answer.index,
-            returns=submission.returns,
-        )
+        outgoing = one_task(submission_of(task, *args, **kwargs))
+        with self._middleware(outgoing):
+            return await self._send_one(outgoing)
 
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
         """Submit up to 1,000 tasks atomically. The handles have the same order as *submissions*.
@@ -120,17 +124,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         Raises:
             InvalidRequest: as in `submit`; `errors` names the item, such as `tasks[9].priority`.
         """
-        submissions = list(submissions)
-        if not submissions:
+        outgoing = many_tasks(submissions)
+        if not outgoing.tasks:
             return []
-        outgoing = Outgoing([submission.body() for submission in submissions], {})
-        with entered(self._middleware, outgoing):
-            body = {"tasks": outgoing.tasks}
-            answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
-        return [
-            Handle(self, task_id, known_index=answer.index, returns=submission.returns)
-            for task_id, submission in zip(answer.value["task_ids"], submissions, strict=True)
-        ]
+        with self._middleware(outgoing):
+            return await self._send_many(outgoing)
 
     @overload
     def handle(self, task_id: str) -> Handle[Any]: ...
@@ -144,3 +142,38 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         If *task* is a handler, the result is converted to the handler's return type.
         """
         return Handle(self, task_id, returns=getattr(task, "returns", None))
+
+    # `BlockingClient` uses these steps too, so that middleware runs on the thread that submits.
+
+    def _middleware(self, outgoing: Outgoing) -> AbstractContextManager[Any, None]:
+        return entered(self._callers.current().middleware, outgoing)
+
+    async def _send_one(self, outgoing: Outgoing) -> Handle[Any]:
+        answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+        return Handle(
+            self,
+            answer.value["task_id"],
+            is_duplicate="duplicate" in answer.value,
+            known_index=answer.index,
+            returns=outgoing.submissions[0].returns,
+        )
+
+    async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:
+        body = {"tasks": outgoing.tasks}
+        answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
+        task_ids = answer.value["task_ids"]
+        return [
+            Handle(self, task_id, known_index=answer.index, returns=submission.returns)
+            for task_id, submission in zip(task_ids, outgoing.submissions, strict=True)
+        ]
+
+
+def one_task(submission: Submission[Any]) -> Outgoing:
+    """Return the request for `submit`. It asks only for the id: a handle needs nothing else."""
+    return Outgoing((submission,), [submission.body()], {"prefer": MINIMAL})
+
+
+def many_tasks(submissions: Iterable[Submission[Any]]) -> Outgoing:
+    """Return the request for `submit_many`."""
+    submissions = list(submissions)
+    return Outgoing(submissions, [submission.body() for submission in submissions], {})

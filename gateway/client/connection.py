@@ -10,12 +10,14 @@ import asyncio
 import itertools
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 import aiohttp
 import msgpack
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.gateway.client import open_connections
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.send_once import AnswerNotReceived, is_unauthorized, send_once, why_not
 from quorate.gateway.client.urls import without_password
@@ -148,9 +150,12 @@ class Connection:
         if hasattr(transport := socket._writer.transport, "max_size"):
             transport.max_size = READ_BYTES_MAX
         socket.on_data = self.transfers.go_on
+        self._senders: tuple[asyncio.Task[None], ...] = ()
         self._running = asyncio.create_task(
             self._run(), name=f"connection to {without_password(url)}"
         )
+        self._running.add_done_callback(self._on_done)
+        open_connections.add(self._loop, self)
 
     @classmethod
     async def open(
@@ -267,22 +272,57 @@ class Connection:
 
     async def close(self) -> None:
         """Close the connection. Calls that still wait for a response raise `AnswerLost`."""
+        await asyncio.gather(self.start_closing(), return_exceptions=True)
+
+    def start_closing(self) -> asyncio.Task[None]:
+        """Begin to close the connection. Returns the task that ends when it is closed."""
         self._running.cancel()
-        await asyncio.gather(self._running, return_exceptions=True)
+        return self._running
+
+    def abandon(self) -> None:
+        """Free the connection without its event loop, so that no destructor warns or fails."""
+        for task in (self._running, *self._senders):
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+        self._session.detach()
+        transport: Any = self._socket._writer.transport
+        # A closed loop raises RuntimeError for each callback that is scheduled on it.
+        with suppress(RuntimeError):
+            self._end("its event loop has stopped")
+        with suppress(RuntimeError):
+            transport.abort()
+        if (borrowed := self._socket._response.connection) is not None:
+            borrowed.close()
+        if self._loop.is_closed():
+            with suppress(RuntimeError, AttributeError):
+                transport._call_connection_lost(None)  # The callback that closes the socket.
 
     async def _run(self) -> None:
-        writing = asyncio.create_task(self._outbox.run(self._socket.send_bytes))
-        showing = asyncio.create_task(self._show_life())
-        reason = "closed by the client"
+        self._senders = (
+            asyncio.create_task(self._outbox.run(self._socket.send_bytes)),
+            asyncio.create_task(self._show_life()),
+        )
+        # Not `finally`, which would also run when an abandoned connection is collected.
         try:
             reason = await self._read()
-        finally:
-            writing.cancel()
-            showing.cancel()
-            self._end(reason)
+        except (Exception, asyncio.CancelledError):
+            await self._shut_down("closed by the client")
+            raise
+        await self._shut_down(reason)
+
+    async def _shut_down(self, reason: str) -> None:
+        for sender in self._senders:
+            sender.cancel()
+        self._end(reason)
+        try:
             await self._socket.close()
+        finally:  # The end of `asyncio.run` may cancel a connection that is closing.
             await self._session.close()
-            await asyncio.gather(writing, showing, return_exceptions=True)
+        await asyncio.gather(*self._senders, return_exceptions=True)
+
+    def _on_done(self, _running: asyncio.Task[None]) -> None:
+        # A task that is cancelled before its first step has closed nothing.
+        if open_connections.remove(self._loop, self) and not self.closed.is_set():
+            self.abandon()
 
     async def _show_life(self) -> None:
         """Send a pong every `PONG_SECONDS`, until cancelled or the connection is lost."""

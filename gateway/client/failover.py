@@ -9,9 +9,8 @@ object or lease, so executing them again has no further effect.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
@@ -24,7 +23,7 @@ from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
-from quorate.gateway.client.urls import parse_urls, without_password
+from quorate.gateway.client.urls import without_password
 from quorate.gateway.schema.preferences import preferring_wait
 
 UNREACHED = 0
@@ -108,31 +107,29 @@ class _Places:
 
 
 class Caller:
-    """Calls operations on any node of one cluster, with failover."""
+    """Calls operations on any node of one cluster, with failover. It serves one event loop."""
 
     def __init__(
         self,
-        urls: str | Iterable[str],
+        urls: tuple[str, ...],
+        nodes: Rotation[str],
         *,
         patience_seconds: float,
-        credentials: Credentials | None = None,
+        credentials: Credentials,
     ) -> None:
-        self.urls = parse_urls(urls)
-        self.credentials = credentials or Credentials.given()
+        self.urls = urls
+        self.credentials = credentials
         self.patience_seconds = patience_seconds
-        self._nodes = Rotation(self.urls)
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._begin(None)
-
-    def _begin(self, loop: asyncio.AbstractEventLoop | None) -> None:
-        """Reset the state for *loop*. Connections of a previous event loop cannot be reused."""
-        self._loop = loop
-        self._process = os.getpid()
-        self._connections = Connections(self._nodes.avoid, self.credentials)
+        self._nodes = nodes
+        self._connections = Connections(nodes.avoid, credentials)
         self._waiting = _Places(WAITING_MAX)
         self._calling = _Places(CALLING_MAX)
         self._answered_at = float("-inf")  # When a call was last answered.
         self._refused: Answer | None = None  # The latest response, if its call has to be retried.
+
+    def retire(self) -> None:
+        """Close each connection once its calls are answered. A later call opens a new one."""
+        self._connections.retire()
 
     async def close(self) -> None:
         """Close the connections. A later call opens new ones."""
@@ -160,12 +157,9 @@ class Caller:
             NoQuorum: no node executed the call within the time limit.
             OutcomeUnknown: no response arrived in time, but the call may have been executed.
             TypeError, ValueError, OverflowError: *body* cannot be serialized. Nothing was sent.
-            RuntimeError: the client is in use on another event loop. Nothing was sent.
         """
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
         clock = asyncio.get_running_loop()
-        if clock is not self._loop:
-            self._use(clock)
         began = now = clock.time()
         places = self._waiting if wait else self._calling
         if not places.take():
@@ -193,16 +187,6 @@ class Caller:
         body = {**call.body, "wait": round(wait, 3)}
         seconds = wait + call.answer_seconds
         return _Call(call.name, body, call.extras, seconds, until + wait, is_limited=False)
-
-    def _use(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Bind the client to *loop*. Raise RuntimeError if its previous loop is still running."""
-        if self._is_in_use():
-            raise RuntimeError("event loops cannot share a client: create one for each loop")
-        self._begin(loop)
-
-    def _is_in_use(self) -> bool:
-        """Whether the client's event loop is running. A loop inherited by a fork does not count."""
-        return self._loop is not None and self._loop.is_running() and self._process == os.getpid()
 
     async def _acquire(self, places: _Places, began: float, seconds: float) -> None:
         """Wait until another call may be sent. Give up if no call is answered for *seconds*.

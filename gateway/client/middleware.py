@@ -7,10 +7,13 @@ cannot suppress it. The subject of a submission is `Outgoing`, and that of a run
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.submissions import Submission
 
 T = TypeVar("T")
 
@@ -19,8 +22,9 @@ Middleware = Callable[[T], AbstractContextManager[object] | None]
 
 @dataclass(slots=True)
 class Outgoing:
-    """The tasks that a client is about to submit in one call. Middleware may change both fields."""
+    """The tasks that a client is about to submit in one call. Middleware may change them."""
 
+    submissions: Sequence[Submission[Any]]  # What the program passed.
     tasks: list[dict[str, Any]]  # The request body of each task.
     headers: dict[str, str]
 

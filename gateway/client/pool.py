@@ -34,12 +34,17 @@ class Connections:
         for opening in pending:
             opening.cancel()
         await asyncio.gather(*pending, return_exceptions=True)
-        # A connection that has ended may belong to a closed event loop, so it is not touched.
         open_ = [opening.result() for opening in opened.values() if not _has_ended(opening)]
         for connection in (*open_, *self.leaving):
             self._close_soon(connection)
         self.leaving.clear()
-        await asyncio.gather(*self._closing)
+        await asyncio.gather(*self._closing, return_exceptions=True)
+
+    def retire(self) -> None:
+        """Close each connection once its calls are answered. A later call opens a new one."""
+        for url, opening in list(self._opened.items()):
+            if opening.done() and not _has_ended(opening):
+                self._retire(url)
 
     def get(self, url: str) -> Connection | None:
         """The open connection to a node, or None."""
@@ -72,11 +77,14 @@ class Connections:
             # A connection that is still opening can ignore the notice, because the stopping node
             # will refuse its first call anyway.
             return
+        self._retire(url)
+        self._on_leaving(url)
+
+    def _retire(self, url: str) -> None:
         connection = self._opened.pop(url).result()
         self._ready.pop(url, None)
         self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
         self.close_if_idle(connection)
-        self._on_leaving(url)
 
     def close_if_idle(self, connection: Connection) -> None:
         """Close the connection to a stopping node once all its calls are answered.
@@ -88,7 +96,7 @@ class Connections:
             self._close_soon(connection)
 
     def _close_soon(self, connection: Connection) -> None:
-        closing = asyncio.create_task(connection.close())
+        closing = connection.start_closing()
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)
 

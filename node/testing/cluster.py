@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
+from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
@@ -147,6 +148,8 @@ class MemoryCluster:
             raise
         port = self._gateway.addresses[0][1]
         self.url = f"http://{HOST}:{port}"
+        self._as_default = cluster_of_test(self.url)
+        self._as_default.__enter__()
         return self
 
     def __exit__(
@@ -158,6 +161,7 @@ class MemoryCluster:
         try:
             self._portal.run(self._stop())
         finally:
+            self._as_default.__exit__(None, None, None)
             self._portal.close(_nothing())
 
     def serve(

@@ -98,7 +98,7 @@ async def test_nobody_reached_means_that_it_did_not_happen(free_port: int) -> No
     assert str(nobody.value) == f"request to {url} failed: connection refused"
 
 
-async def test_a_client_belongs_to_one_loop_at_a_time(free_port: int) -> None:
+async def test_each_loop_has_its_own_limit_of_calls(free_port: int) -> None:
     client = Client(f"http://127.0.0.1:{free_port}", patience_seconds=0.1)
 
     async def ask_in_vain(error: type[Exception]) -> None:
@@ -110,7 +110,7 @@ async def test_a_client_belongs_to_one_loop_at_a_time(free_port: int) -> None:
     for _ in range(2):
         await asyncio.to_thread(asyncio.run, ask_in_vain(NoQuorum))
     await ask_in_vain(NoQuorum)
-    await asyncio.to_thread(asyncio.run, ask_in_vain(RuntimeError))
+    await asyncio.to_thread(asyncio.run, ask_in_vain(NoQuorum))
     await ask_in_vain(NoQuorum)
 
 

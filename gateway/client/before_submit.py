@@ -1,0 +1,49 @@
+"""Middleware that applies the functions of `configure(before_submit=…)`. Does no I/O."""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import TypeVar
+
+from quorate.gateway.client.defaults import sources
+from quorate.gateway.client.middleware import Outgoing
+from quorate.gateway.client.submissions import Submission
+
+R = TypeVar("R")
+
+
+def before_submit(outgoing: Outgoing) -> None:
+    """Replace the tasks by what the functions make of them. This must be the first middleware."""
+    if sources.before_submit:
+        outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
+
+
+def prepared(submission: Submission[R]) -> Submission[R]:
+    """Return what the functions make of *submission*, which itself stays as it is.
+
+    Code that stores a submission calls this at once. It later sends the result with `Client.call`,
+    which has no middleware.
+
+    Raises:
+        TypeError: a function returned something other than a submission or None.
+    """
+    for function in sources.before_submit:
+        submission = _copied(submission)
+        result = function(submission)
+        if isinstance(result, Submission):
+            submission = result
+        elif result is not None:
+            raise TypeError(
+                f"{function!r} in before_submit returned {result!r}, expected a Submission or None"
+            )
+    return submission
+
+
+def _copied(submission: Submission[R]) -> Submission[R]:
+    """Copy the options too, because values such as `meta` belong to the handler."""
+    other = copy(submission)
+    other.options = copy(submission.options)
+    for name, value in submission.options.items():
+        if isinstance(value, dict | list):
+            other.options[name] = copy(value)  # type: ignore[literal-required]
+    return other

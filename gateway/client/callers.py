@@ -1,0 +1,108 @@
+"""A client's callers: one for each event loop, because a connection belongs to its loop.
+
+The loops share only which node to ask first, so no call takes a lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import weakref
+from contextvars import Context
+from functools import partial
+
+from quorate.gateway.client import open_connections
+from quorate.gateway.client.before_submit import before_submit
+from quorate.gateway.client.defaults import ClientOptions, ClientSettings, default_settings
+from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.middleware import Middleware, Outgoing
+from quorate.gateway.client.rotation import Rotation
+from quorate.gateway.client.traces import traced, with_traceparent
+
+_ByLoop = dict[asyncio.AbstractEventLoop, Caller]
+
+
+class Callers:
+    """The callers for one cluster. Their connections close when this object is collected."""
+
+    def __init__(self, settings: ClientSettings) -> None:
+        patience_seconds = settings.options.get("patience_seconds")
+        self._new_caller = partial(
+            Caller,
+            settings.urls,
+            Rotation(settings.urls),
+            patience_seconds=PATIENCE_SECONDS if patience_seconds is None else patience_seconds,
+            credentials=settings.credentials,
+        )
+        self.middleware: list[Middleware[Outgoing]] = [before_submit, traced]
+        if (traceparent := settings.options.get("traceparent")) is not None:
+            self.middleware.insert(1, partial(with_traceparent, traceparent))
+        self._by_loop: _ByLoop = {}
+        weakref.finalize(self, _retire, self._by_loop).atexit = False
+        _all.add(self)
+
+    def current(self) -> Callers:
+        """Return this object: unlike with `DefaultCallers`, the cluster never changes."""
+        return self
+
+    def of_running_loop(self) -> Caller:
+        """Return the caller for the running event loop."""
+        loop = asyncio.get_running_loop()
+        return self._by_loop.get(loop) or self._add(loop)
+
+    async def close(self) -> None:
+        """Close this loop's connections. Other loops close theirs when their calls have ended."""
+        others = self._by_loop.copy()
+        own = others.pop(asyncio.get_running_loop(), None)
+        _retire(others)
+        if own is not None:
+            await own.close()
+
+    def _add(self, loop: asyncio.AbstractEventLoop) -> Caller:
+        open_connections.abandon_orphans()
+        for other in self._by_loop.copy():
+            if not other.is_running() and not open_connections.are_on(other):
+                self._by_loop.pop(other, None)
+        caller = self._by_loop[loop] = self._new_caller()
+        return caller
+
+
+class DefaultCallers:
+    """The callers for the process's default cluster, which may change between two calls."""
+
+    def __init__(self, options: ClientOptions) -> None:
+        self._options = options
+        self._latest: tuple[ClientSettings, Callers] | None = None
+
+    def current(self) -> Callers:
+        """Return the callers for the cluster that is the default now."""
+        settings, latest = default_settings(), self._latest
+        if latest is None or latest[0] is not settings:
+            latest = self._latest = (settings, Callers(settings.overridden(self._options)))
+        return latest[1]
+
+    async def close(self) -> None:
+        """Close the connections, as `Callers.close` does."""
+        if self._latest is not None:
+            await self._latest[1].close()
+
+
+def _retire(callers: _ByLoop) -> None:
+    """Let each loop close its connections. This can be called from any thread."""
+    for loop, caller in callers.copy().items():
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(caller.retire, context=Context())
+
+
+_all: weakref.WeakSet[Callers] = weakref.WeakSet()
+
+
+def _forget_in_fork() -> None:
+    for callers in _all:
+        callers._by_loop.clear()
+
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_forget_in_fork)

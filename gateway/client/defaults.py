@@ -1,0 +1,198 @@
+"""The process's default cluster and client options, for clients that are given no addresses.
+
+It does no I/O. The addresses come from the first of these that has any: a test's cluster,
+`configure`, the worker that runs in this process, `QUORATE_URL`, and `DEFAULT_URL`.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import os
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict, dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.urls import parse_urls
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.submissions import Submission
+
+DEFAULT_URL = "http://127.0.0.1:5000"
+URL_VARIABLE = "QUORATE_URL"
+_PARENT_VARIABLE = "QUORATE_PARENT_CLUSTER"
+
+# Changes the submission that it gets, or returns another one.
+BeforeSubmit = Callable[["Submission[Any]"], "Submission[Any] | None"]
+
+
+class ClientOptions(TypedDict, total=False):
+    """The keyword arguments of `Client`."""
+
+    patience_seconds: float | None
+    traceparent: Callable[[], str | None] | None
+    token: str | None
+    ca_file: str | Path | None
+    client_cert: str | Path | None
+    client_key: str | Path | None
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ClientSettings:
+    """A cluster's addresses, and the options for its clients."""
+
+    urls: tuple[str, ...] = ()
+    options: ClientOptions = field(default_factory=ClientOptions, repr=False)
+
+    @property
+    def credentials(self) -> Credentials:
+        """The token and the TLS files. Those that the options lack come from the environment."""
+        get = self.options.get
+        return Credentials.given(
+            get("token"), get("ca_file"), get("client_cert"), get("client_key")
+        )
+
+    def overridden(self, options: ClientOptions) -> ClientSettings:
+        """Return these settings with those *options* that are not None."""
+        given = {name: value for name, value in options.items() if value is not None}
+        return ClientSettings(self.urls, cast("ClientOptions", {**self.options, **given}))
+
+
+@dataclass(slots=True)
+class _Sources:
+    configured: ClientSettings = field(default_factory=ClientSettings)
+    before_submit: tuple[BeforeSubmit, ...] = ()
+    # In both lists, the last entry counts.
+    tests: list[ClientSettings] = field(default_factory=list)
+    workers: list[ClientSettings] = field(default_factory=list)
+
+
+sources = _Sources()
+
+
+def configure(
+    urls: str | Iterable[str] | None = None,
+    *,
+    before_submit: Iterable[BeforeSubmit] | None = None,
+    **options: Unpack[ClientOptions],
+) -> None:
+    """Set the cluster and the options for `handler.submit`, and for clients without addresses.
+
+    The *options* are those of `Client`. The functions in *before_submit* get each `Submission` of
+    any client in this process, in order. Each may change it, or return another one.
+
+    A later call changes only what it names, and a call without arguments resets everything. Clients
+    that exist already follow the change.
+
+    Raises:
+        ConfigurationError: a URL, the token or a file is invalid.
+        TypeError: an option is unknown, or *before_submit* is not a list of plain functions.
+    """
+    if unknown := options.keys() - ClientOptions.__annotations__.keys():
+        known = ", ".join(["urls", "before_submit", *ClientOptions.__annotations__])
+        raise TypeError(f"unknown option {min(unknown)!r} of configure, expected one of: {known}")
+    if urls is None and before_submit is None and not options:
+        sources.configured, sources.before_submit = ClientSettings(), ()
+        return
+    before = sources.configured
+    configured = ClientSettings(
+        before.urls if urls is None else parse_urls(urls), before.options | options
+    )
+    _ = configured.credentials
+    if before_submit is not None:
+        sources.before_submit = _plain_functions(before_submit)
+    sources.configured = configured
+
+
+def default_settings() -> ClientSettings:
+    """Return the current defaults. The result is the same object until they change.
+
+    Raises:
+        ConfigurationError: the addresses come from `QUORATE_URL`, and it is invalid.
+    """
+    return _chosen(
+        _last(sources.tests),
+        sources.configured,
+        _last(sources.workers),
+        os.environ.get(URL_VARIABLE),
+    )
+
+
+def cluster_of_test(url: str) -> AbstractContextManager[None]:
+    """Make a test's cluster the default one, whatever the program configures."""
+    return _added(sources.tests, ClientSettings((url,)))
+
+
+def cluster_of_worker(
+    urls: Iterable[str], credentials: Credentials
+) -> AbstractContextManager[None]:
+    """Make a worker's cluster and token the default ones, unless the program configures others."""
+    options = cast("ClientOptions", asdict(credentials))
+    return _added(sources.workers, ClientSettings(tuple(urls), options))
+
+
+def variables_for_child() -> dict[str, str]:
+    """Return the environment variables that pass the default cluster to `adopt_parent_cluster`."""
+    settings = default_settings()
+    passed = [bool(sources.tests), settings.urls, asdict(settings.credentials)]
+    return {_PARENT_VARIABLE: json.dumps(passed)}
+
+
+def adopt_parent_cluster() -> None:
+    """In a handler's process, use the worker's default cluster. Other children do not get it."""
+    if passed := os.environ.pop(_PARENT_VARIABLE, None):
+        is_of_test, urls, options = json.loads(passed)
+        source = sources.tests if is_of_test else sources.workers
+        source.append(ClientSettings(tuple(urls), options))
+
+
+@lru_cache(maxsize=1)
+def _chosen(
+    test: ClientSettings | None,
+    configured: ClientSettings,
+    worker: ClientSettings | None,
+    variable: str | None,
+) -> ClientSettings:
+    if test is not None:
+        return test.overridden(configured.options)
+    if worker is None:
+        return ClientSettings(configured.urls or _from_variable(variable), configured.options)
+    urls = configured.urls or worker.urls
+    # The worker's token must not go to another cluster.
+    inherited = ClientOptions() if set(urls).isdisjoint(worker.urls) else worker.options
+    return ClientSettings(urls, inherited).overridden(configured.options)
+
+
+def _from_variable(text: str | None) -> tuple[str, ...]:
+    try:
+        return parse_urls(text or DEFAULT_URL)
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{URL_VARIABLE}: {error}") from None
+
+
+def _last(source: list[ClientSettings]) -> ClientSettings | None:
+    return next(reversed(source), None)  # Another thread may remove an entry at any time.
+
+
+@contextmanager
+def _added(source: list[ClientSettings], settings: ClientSettings) -> Iterator[None]:
+    source.append(settings)
+    try:
+        yield
+    finally:
+        source.remove(settings)
+
+
+def _plain_functions(given: Iterable[BeforeSubmit]) -> tuple[BeforeSubmit, ...]:
+    if not isinstance(given, Iterable):
+        raise TypeError(f"before_submit must be a list of functions, not {given!r}")
+    functions = tuple(given)
+    for function in functions:
+        if not callable(function) or inspect.iscoroutinefunction(function):
+            raise TypeError(f"before_submit must contain plain functions, not {function!r}")
+    return functions
