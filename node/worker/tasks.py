@@ -1,6 +1,6 @@
 """The `@task` decorator and the handlers that it makes.
 
-It does no I/O: a handler is a function, and calling it only runs that function.
+A handler is a function, and calling it only runs that function. Only `submit` and `asubmit` do I/O.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.signatures import data_parameters, default_name, takes_context
 
 if TYPE_CHECKING:
+    from quorate.gateway.client.blocking import BlockingHandle
+    from quorate.gateway.client.handles import Handle
     from quorate.gateway.client.sendable import Sendable
     from quorate.node.worker.schedules import HandlerSchedule
 
@@ -140,6 +142,21 @@ class Handler(Generic[P, R]):
         other.options = {**self.options, **options}
         other.schedules = ()
         return other
+
+    def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> BlockingHandle[R]:
+        """Submit a task with these arguments to the default cluster, and wait until it is stored.
+
+        It raises as `Client.submit` does. In async code, use `asubmit`.
+        """
+        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+
+        return default_client.blocking_client.submit(self, *args, **kwargs)
+
+    async def asubmit(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
+        """Submit a task as `submit` does, without blocking the event loop."""
+        from quorate.gateway.client import default_client  # noqa: PLC0415 - It loads aiohttp.
+
+        return await default_client.client.submit(self, *args, **kwargs)
 
     def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R]:
         """Return the submission of a task that calls the handler with these arguments."""

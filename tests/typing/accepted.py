@@ -33,6 +33,8 @@ async def submitting(client: Client) -> None:
     assert_type(await client.submit(resize, url="http://a"), Handle[bytes])
     assert_type(await client.submit(add, [1, 2]), Handle[int])
     assert_type(await client.submit(tick), Handle[None])
+    assert_type(await resize.asubmit("http://a", width_px=200), Handle[bytes])
+    assert_type(add.using(priority=9).submit([1]).result(), int)
     assert_type(await client.submit(add.using(priority=9, delay=1.5), [1]), Handle[int])
     assert_type(client.handle("an id", add), Handle[int])
     assert_type(client.handle("an id"), Handle[Any])

@@ -96,6 +96,20 @@ def test_an_invalid_variable_is_named(monkeypatch):
         default_settings()
 
 
+def test_a_handler_submits_to_the_default_cluster(quorate_cluster):
+    quorate_cluster.serve(greet)
+
+    assert greet.using(priority="high").submit(name="Ann").result(timeout=30) == "Ann"
+
+
+async def test_a_handler_submits_without_blocking(quorate_cluster):
+    quorate_cluster.serve(greet)
+
+    handle = await greet.asubmit("Ann")
+
+    assert await handle.result(timeout=30) == "Ann"
+
+
 def test_a_client_without_addresses_follows_the_default_cluster():
     with BlockingClient() as client:
         for name in ("first", "second"):
