@@ -20,6 +20,7 @@ from typing import Any
 import msgpack
 
 from quorate.gateway.client.current_run import current_run
+from quorate.gateway.client.defaults import adopt_parent_cluster
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
 from quorate.gateway.wire.values import simplified
@@ -53,6 +54,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     # when this process ends.
     ignore_sigterm()
     hold_on_to_parent()
+    adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
     with socket.socket(fileno=descriptor) as connection:
         # A handler's child process must not keep the socket open.

@@ -20,6 +20,7 @@ from typing import Any, Self, TypedDict
 import msgpack
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.defaults import variables_for_child
 from quorate.gateway.tracing.active import carried
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
@@ -160,7 +161,7 @@ class _Process:
                     stdin=asyncio.subprocess.DEVNULL,
                     start_new_session=True,
                     pass_fds=(theirs.fileno(),),
-                    env={**os.environ, PARENT_VARIABLE: str(os.getpid())},
+                    env={**os.environ, **variables_for_child(), PARENT_VARIABLE: str(os.getpid())},
                 )
             except OSError as error:
                 ours.close()

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.defaults import cluster_of_worker
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.frames import Pushed
@@ -173,10 +174,11 @@ class TaskWorker:
         self._middleware = (*self._process_middleware, *self._own_middleware)
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
-        async with self._resources:
-            await unless_set(self._is_stopping, self._resources.open())
-            if not self._is_stopping.is_set():
-                await self._work()
+        with cluster_of_worker(self._urls, self._credentials):
+            async with self._resources:
+                await unless_set(self._is_stopping, self._resources.open())
+                if not self._is_stopping.is_set():
+                    await self._work()
 
     async def _work(self) -> None:
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
