@@ -33,6 +33,7 @@ from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
 from quorate.gateway.server.service import BackupAge, Peer, Service
 from quorate.gateway.server.streams import EVENT_STREAM
+from quorate.gateway.server.unknown_limits import UnknownLimits
 from quorate.gateway.websocket import connect
 from quorate.gateway.websocket_calls import STOPPING
 
@@ -121,6 +122,7 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
         asyncio.create_task(state.measures.measure_lag()),
         asyncio.create_task(service.authenticator.watch()),
         asyncio.create_task(service.recorder.run(service.member_views)),
+        asyncio.create_task(UnknownLimits(service.replica).run()),
     )
 
 

@@ -18,7 +18,7 @@ from quorate.chaos.simulation.faults.generators import (
     kill,
 )
 from quorate.chaos.simulation.hosts.clock import Dice, dice
-from quorate.chaos.simulation.workload_profiles import PROFILES, WorkloadProfile
+from quorate.chaos.simulation.workload_profiles import DRAWN, PROFILES, WorkloadProfile
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
@@ -54,6 +54,7 @@ class Plan:
     stewards: int = 0  # Queue administrators. Older plan files do not have this field.
     deadly: float = 0.0  # The share of tasks that kill every worker that runs them.
     late_killers: int = 0  # Tasks that kill their workers after they have run alone for a minute.
+    deployers: int = 0  # Clients that declare and prune limits, queues and schedules.
     schedulers: int = 0  # Administrators of schedules.
     limiters: int = (
         0  # Administrators of limits. If there are any, tasks have keys, tenants and limits.
@@ -102,7 +103,7 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     roll = dice(seed, "theme")
-    drawn_profile = roll.choice(sorted(PROFILES)) if roll.random() < PROFILED else ORDINARY
+    drawn_profile = roll.choice(DRAWN) if roll.random() < PROFILED else ORDINARY
     profile = profile or drawn_profile
     if profile == ORDINARY or (nodes is not None and nodes < PROFILED_NODES_MIN):
         return _ordinary(plan)

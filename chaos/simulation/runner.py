@@ -23,6 +23,7 @@ from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
+from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
@@ -246,6 +247,7 @@ class Simulation:
             (Steward, plan.stewards),
             (ScheduleAdmin, plan.schedulers),
             (LimitAdmin, plan.limiters),
+            (Deployer, plan.deployers),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):

@@ -23,6 +23,8 @@ class WorkloadProfile(NamedTuple):
     fault_generators: tuple[FaultGenerator, ...]
     pace: Seconds  # The mean time between two faults is drawn from this range.
     shape: Mapping[str, tuple[Any, ...]]  # Fields of the plan, and the values to choose from.
+    # Whether seeds draw the profile by themselves. One more such profile changes their runs.
+    is_drawn: bool = True
 
 
 PROFILES: dict[str, WorkloadProfile] = {
@@ -120,6 +122,23 @@ PROFILES: dict[str, WorkloadProfile] = {
             "lease_seconds": (4.0, 15.0),
             "snapshot_bytes": (4_000, 40_000),
         },
+    ),
+    "deployed": WorkloadProfile(
+        "several applications declare and prune the same settings while nodes fail",
+        (generators.change_leader, generators.kill, generators.isolate),
+        (1.5, 3.0),
+        {
+            "nodes": (3,),
+            "submitters": (1,),
+            "workers": (1,),
+            "readers": (0,),
+            "deployers": (2,),
+            "pause_seconds": (0.3,),
+            "burst": (1,),
+            "payload_bytes": (16,),
+            "snapshot_bytes": (4_000,),
+        },
+        is_drawn=False,
     ),
     "page-cache": WorkloadProfile(
         "written but unsynced data is read after a restart, then lost",
@@ -412,3 +431,4 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
 }
+DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

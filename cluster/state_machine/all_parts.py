@@ -9,6 +9,7 @@ from __future__ import annotations
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.operations.part import OPERATIONS
+from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
@@ -33,4 +34,5 @@ PARTS = Parts(
     UNIQUE_TASKS,
     SAVINGS,
     SCHEDULER,
+    OWNERS,
 )

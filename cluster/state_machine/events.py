@@ -63,6 +63,6 @@ EVENT_KINDS: Final = (
     "node_suspended", "node_resumed",
     "schedule_changed", "schedule_deleted", "schedule_paused", "schedule_resumed",
     "schedule_missed", "schedule_skipped",
-    "queue_changed", "limit_changed", "limit_deleted",
+    "queue_changed", "limit_changed", "limit_deleted", "owners_changed",
     "cluster_changed",
 )  # fmt: skip

@@ -42,6 +42,8 @@ Version 4:
 - A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
 - Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
 - With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
+- Limits, the settings of queues and schedules have owners (`records/owners.py`), and a limit can be
+  set only if it is missing.
 - The events of a schedule have the queue of its task's type (`due_occurrences.happened`).
 - Duplicates depend on the tenant and on the queues that the submitter may see, and the period of a
   unique task ends when it is cancelled or deleted (`duplicates.py`).

@@ -161,6 +161,14 @@ export function block(name, value, kind = "") {
 	return h("section", { class: `block ${kind}` }, h("h2", name), h("pre", { tabindex: "0" }, text));
 }
 
+/** The modules that declare a limit, a queue or a schedule. */
+export const ownersFact = ({ owners }) =>
+	owners?.length > 0 && fact("Declared in", owners.join(", "));
+
+/** The end of a dialog's text, if code declares what the dialog changes. */
+export const declaredNote = ({ owners }) =>
+	owners?.length ? ` It is declared in ${owners.join(", ")}: quorate apply undoes this.` : "";
+
 export function fact(name, ...value) {
 	return h("div", h("dt", name), h("dd", value));
 }

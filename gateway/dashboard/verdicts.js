@@ -156,9 +156,20 @@ export const isServed = ({ name }, workers) =>
 
 /**
  * Assess the health of the queues. `stuck` is one of the longest-waiting tasks, preferably one that
- * no worker can run.
+ * no worker can run. `unknown` lists the limits that tasks name, but that do not exist.
  */
-export function ofQueues(queues, stuck) {
+export function ofQueues(queues, stuck, unknown = []) {
+	const verdict = ofWaiting(queues, stuck);
+	if (!unknown.length) return verdict;
+	const text = unknownLimit(unknown[0]);
+	if (verdict.colour === "good") return warn(`${text} Create the limit.`, { path: ["limits"] });
+	return { ...verdict, also: [verdict.also, text].filter(Boolean).join(" ") };
+}
+
+export const unknownLimit = ({ name, type }) =>
+	`Tasks of the type ${brief(type, 40)} name the limit ${brief(name, 40)}, which does not exist, so they are not limited.`;
+
+function ofWaiting(queues, stuck) {
 	const path = ["queues"];
 	const waiting = queues.filter((queue) => queue.depth.pending);
 	const total = sum(waiting, (queue) => queue.depth.pending);

@@ -8,17 +8,26 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
-from quorate.cluster.state_machine.flow_control.queries import GetLimit, LimitView, ListLimits
+from quorate.cluster.state_machine.flow_control.queries import (
+    GetLimit,
+    LimitView,
+    ListLimits,
+    ListUnknownLimits,
+)
+from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
+from quorate.gateway.resources.owners import ShownOwners
 from quorate.gateway.schema import field_types, metrics, queries
 from quorate.gateway.schema.field_types import Schema
-from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.resource import ALL_QUEUES, OWN_QUEUES, PATH_NAME, Feature, Resource
-from quorate.gateway.schema.responses import Count, Cursor, Reply, SuccessResponse
+from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count
+from quorate.gateway.schema.responses import Count, Cursor, Id, Reply, SuccessResponse
 from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
@@ -37,12 +46,20 @@ PER = Field(
     field_types.or_null(field_types.one_of({"tenant": True})),
     "With `tenant`, each tenant has a separate limit. With null, all tasks share one limit.",
 )
+ONLY_IF_MISSING = Field(
+    "only_if_missing",
+    field_types.boolean,
+    "If the limit exists, change nothing and return it as it is.",
+    default=False,
+)
 _SET: Schema = {"not": {"type": "null"}}
 SETTINGS = Shape(
     "LimitSettings",
     CONCURRENCY,
     RATE,
     PER,
+    owners.OWNERS,
+    ONLY_IF_MISSING,
     rule={
         "anyOf": [
             {"required": [field.name], "properties": {field.name: _SET}}
@@ -52,12 +69,17 @@ SETTINGS = Shape(
 )
 
 
-def _settings_of(body: Body) -> LimitSettings:
+def _command_of(body: Body) -> SetLimit:
     members = SETTINGS.read(body.value)
     if not members.has_errors and members[CONCURRENCY] is None and members[RATE] is None:
         members.refuse("", "give concurrency, rate, or both")
     members.close()
-    return LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER]))
+    return SetLimit(
+        body.call.path["name"],
+        LimitSettings(members[CONCURRENCY], members[RATE], bool(members[PER])),
+        owners=members[owners.OWNERS],
+        only_if_missing=members[ONLY_IF_MISSING],
+    )
 
 
 class LimitResponse(TypedDict):
@@ -66,21 +88,46 @@ class LimitResponse(TypedDict):
     rate: ShownRate | None
     per: Literal["tenant"] | None
     in_use: Annotated[Count, "Units of this limit that running tasks use, summed over all tenants."]
+    owners: ShownOwners
+
+
+class _UnknownLimit(TypedDict):
+    name: str
+    queue: str
+    task_id: Annotated[Id, "The latest task of the queue that started without the limit."]
+    type: Annotated[str, "The type of that task."]
 
 
 class LimitPageResponse(TypedDict):
     limits: list[LimitResponse]
     count: Count
     next: Cursor
+    unknown: Annotated[
+        list[_UnknownLimit],
+        "Limits that do not exist, but that tasks have named in the last ten minutes.",
+    ]
 
 
 @resource.get("", roles=READ, scope=OWN_QUEUES, query=PAGING.query)
 async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResponse]:
     """List the limits."""
     answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
+    sizes = (AROUND_BYTES_MAX + owners.bytes_max(view.owners) for view in answered.value.limits)
+    if (count := fitting_count(sizes)) < len(answered.value.limits):
+        answered = await call.service.read(ListLimits(count, page.cursor), page.reading)
+    uses = (await call.service.read_after(ListUnknownLimits(), answered.index)).value
     limits = [_shown(view) for view in answered.value.limits]
+    unknown: list[_UnknownLimit] = [
+        {"name": use.name, "queue": use.queue, "task_id": use.task_id, "type": use.type}
+        for use in uses
+    ]
     return Reply(
-        {"limits": limits, "count": len(limits), "next": PAGING.written(answered.value.next)},
+        {
+            "limits": limits,
+            "count": len(limits),
+            "next": PAGING.written(answered.value.next),
+            "unknown": unknown,
+        },
         headers=read_headers(answered, page.reading),
     )
 
@@ -99,16 +146,19 @@ async def get_limit(call: Call, name: str, reading: Reading) -> Reply[LimitRespo
     roles=OPERATE,
     scope=ALL_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(SETTINGS, _settings_of),
+    body=BodyParser(SETTINGS, _command_of),
     statuses=[200, 201],
-    problems=["limits_full"],
+    problems=["limits_full", *owners.PROBLEMS],
 )
-async def set_limit(call: Call, name: str, settings: LimitSettings) -> Reply[LimitResponse]:
+async def set_limit(call: Call, name: str, command: SetLimit) -> Reply[LimitResponse]:
     """Create or replace a limit. It applies to all tasks that list it in their `limits`."""
-    committed = await call.service.propose(SetLimit(name, settings))
+    await owners.check_rules(call, command.owners)
+    if command.only_if_missing:
+        await call.service.check_rules(owners.FEATURE.first_version, ONLY_IF_MISSING.name)
+    committed = await call.service.propose(command)
     view = (await call.service.read_after(GetLimit(name), committed.index)).value
     # The limit was set, even if another request has already deleted it.
-    shown = _shown(view or LimitView(name, settings, in_use=0))
+    shown = _shown(view or LimitView(name, command.settings, in_use=0))
     return Reply(shown, 201 if committed.reply.is_new else 200, write_headers(committed))
 
 
@@ -123,6 +173,21 @@ async def set_limit(call: Call, name: str, settings: LimitSettings) -> Reply[Lim
 async def delete_limit(call: Call, name: str) -> Reply[SuccessResponse]:
     """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
     return succeeded(await call.service.propose(DeleteLimit(name)))
+
+
+@resource.route(
+    "POST",
+    "/{name}/disown",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=owners.DISOWNING,
+    since=owners.FEATURE,
+    problems=["limit_unknown"],
+)
+async def disown_limit(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+    """Remove owners from a limit. If they were its last, the limit is deleted."""
+    return await owners.disown(call, Kind.LIMIT, name, body)
 
 
 @resource.metrics
@@ -142,6 +207,12 @@ def _metrics(service: Service) -> list[Metric]:
             "limit",
             {limit.name: limit.settings.concurrency for limit in limits},
         ),
+        metrics.gauges(
+            "limit_unknown",
+            "1 for a limit that does not exist, but that tasks have named in the last ten minutes.",
+            "limit",
+            {use.name: 1 for use in service.replica.machine.answer(ListUnknownLimits())},
+        ),
     ]
 
 
@@ -153,4 +224,5 @@ def _shown(view: LimitView) -> LimitResponse:
         "rate": shown_rate(settings.rate),
         "per": "tenant" if settings.per_tenant else None,
         "in_use": view.in_use,
+        "owners": list(view.owners),
     }

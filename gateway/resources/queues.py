@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import (
     LENGTH_MAX,
     TENANTS_WEIGHTED_MAX,
@@ -24,6 +25,7 @@ from quorate.cluster.state_machine.scheduling.commands import PauseQueue, Resume
 from quorate.cluster.state_machine.scheduling.queries import GetQueue, ListQueues, QueueView
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.roles import OPERATE, READ
+from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import (
     ShownRate,
     check_maximum,
@@ -31,10 +33,11 @@ from quorate.gateway.resources.flow_control import (
     shown_rate,
 )
 from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.owners import ShownOwners
 from quorate.gateway.resources.task_options import check_tenant
 from quorate.gateway.schema import field_types, metrics, queries
 from quorate.gateway.schema.field_types import Check, number
-from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
 from quorate.gateway.schema.resource import (
@@ -117,12 +120,13 @@ SETTINGS = Shape(
     TENANT_CONCURRENCY,
     TENANT_RATE,
     TENANT_WEIGHTS,
+    owners.OWNERS,
 )
 
 
-def _settings_of(body: Body) -> QueueSettings:
+def _command_of(body: Body) -> SetQueue:
     members = SETTINGS.parse(body.value)
-    return QueueSettings(
+    settings = QueueSettings(
         max_concurrency=members[MAX_CONCURRENCY],
         rate=members[RATE],
         max_length=members[MAX_LENGTH],
@@ -131,6 +135,7 @@ def _settings_of(body: Body) -> QueueSettings:
         tenant_rate=members[TENANT_RATE],
         tenant_weights=members[TENANT_WEIGHTS],
     )
+    return SetQueue(body.call.path["name"], settings, owners=members[owners.OWNERS])
 
 
 class _ShownSettings(TypedDict):
@@ -159,6 +164,7 @@ class QueueResponse(TypedDict):
     max_length: Count | None
     weight: Count
     settings: _ShownSettings
+    owners: ShownOwners
 
 
 class QueuePageResponse(TypedDict):
@@ -195,13 +201,14 @@ async def get_queue(call: Call, name: str, reading: Reading) -> Reply[QueueRespo
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(SETTINGS, _settings_of),
+    body=BodyParser(SETTINGS, _command_of),
     since=Feature("settings of queues", FLOW_CONTROL_FROM),
-    problems=["queues_full"],
+    problems=["queues_full", *owners.PROBLEMS],
 )
-async def set_queue(call: Call, name: str, settings: QueueSettings) -> Reply[QueueResponse]:
+async def set_queue(call: Call, name: str, command: SetQueue) -> Reply[QueueResponse]:
     """Replace all settings of a queue. A setting that is omitted or null is removed."""
-    committed = await call.service.propose(SetQueue(name, settings))
+    await owners.check_rules(call, command.owners)
+    committed = await call.service.propose(command)
     view = (await call.service.read_after(GetQueue(name), committed.index)).value
     return Reply(_shown(call.service, view or _empty(name)), headers=write_headers(committed))
 
@@ -246,6 +253,20 @@ async def resume_queue(call: Call, name: str) -> Reply[SuccessResponse]:
 async def purge_queue(call: Call, name: str) -> Reply[StartedResponse]:
     """Remove all waiting tasks from a queue."""
     return await started(call, PurgeQueue(new_id(), name))
+
+
+@resource.route(
+    "POST",
+    "/{name}/disown",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=owners.DISOWNING,
+    since=owners.FEATURE,
+)
+async def disown_queue(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+    """Remove owners from a queue. If they were its last, the queue's settings are removed."""
+    return await owners.disown(call, Kind.QUEUE, name, body)
 
 
 @resource.metrics
@@ -307,6 +328,7 @@ def _shown(service: Service, view: QueueView) -> QueueResponse:
         "max_length": settings.max_length,
         "weight": settings.weight,
         "settings": _shown_settings(settings),
+        "owners": list(view.owners),
     }
 
 
@@ -331,4 +353,5 @@ def _bytes_max(queue: QueueView) -> int:
     # The tenants are measured as one text, because a page may have hundreds of thousands.
     weights = dict(queue.settings.tenant_weights)
     headers = 2 * HEADER_BYTES_MAX * len(weights)
-    return AROUND_BYTES_MAX + headers + text_bytes_max("".join(weights))
+    size = AROUND_BYTES_MAX + headers + text_bytes_max("".join(weights))
+    return size + owners.bytes_max(queue.owners)

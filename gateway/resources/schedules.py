@@ -12,6 +12,7 @@ from prometheus_client.core import Metric
 from quorate.cluster.cron import without_wrapping
 from quorate.cluster.schedule_times import check_cron, moments, zone_of
 from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.schedules.commands import (
     SCHEDULES_FROM,
     DeleteSchedule,
@@ -30,7 +31,8 @@ from quorate.cluster.state_machine.schedules.queries import (
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway.access.roles import OPERATE, READ
-from quorate.gateway.resources import submissions, task_options
+from quorate.gateway.resources import owners, submissions, task_options
+from quorate.gateway.resources.owners import ShownOwners
 from quorate.gateway.resources.task_options import SCHEDULED_TASK, SECONDS_MAX
 from quorate.gateway.resources.task_responses import GONE, StatusOrGone
 from quorate.gateway.resources.tasks import SubmittedTaskResponse, submitted_reply
@@ -177,6 +179,7 @@ SCHEDULE = Shape(
     STARTS_AT,
     ENDS_AT,
     DRY_RUN,
+    owners.OWNERS,
     rule={"oneOf": [{"required": [CRON.name]}, {"required": [EVERY.name]}]},
 )
 
@@ -199,6 +202,7 @@ class _Put(NamedTuple):
 
     definition: Definition
     is_dry_run: bool
+    owners: tuple[str, ...]
 
 
 def _put_of(body: Body) -> _Put:
@@ -231,7 +235,7 @@ def _put_of(body: Body) -> _Put:
         members[CATCH_UP],
         members[JITTER],
     )
-    return _Put(definition, members[DRY_RUN])
+    return _Put(definition, members[DRY_RUN], members[owners.OWNERS])
 
 
 def _check_timing(members: Members) -> None:
@@ -286,6 +290,7 @@ class ScheduleResponse(TypedDict):
     skipped: Annotated[
         Count, "Number of scheduled runs skipped because an earlier task had not ended."
     ]
+    owners: ShownOwners
 
 
 class SchedulePageResponse(TypedDict):
@@ -315,7 +320,10 @@ ChangedScheduleResponse = Annotated[_ScheduleWithChange | _Change, Named("Change
 async def list_schedules(call: Call, page: PageRequest[str]) -> Reply[SchedulePageResponse]:
     """List the schedules."""
     answered = await call.service.read(ListSchedules(page.limit, page.cursor), page.reading)
-    count = fitting_count(definition_bytes(view.definition) for view in answered.value.schedules)
+    count = fitting_count(
+        definition_bytes(view.definition) + owners.bytes_max(view.owners)
+        for view in answered.value.schedules
+    )
     if count < len(answered.value.schedules):
         answered = await call.service.read(ListSchedules(count, page.cursor), page.reading)
     shown = await _all_shown(answered.value.schedules)
@@ -343,14 +351,15 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[Schedul
     body=BodyParser(SCHEDULE, _put_of, is_slow=True),
     since=ANY_VERSION,  # A dry run works under all rules.
     statuses=[200, 201],
-    problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full"],
+    problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full", *owners.PROBLEMS],
 )
 async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedScheduleResponse]:
     """Create or replace a schedule. Repeating the request changes nothing."""
     service = call.service
     if needed := task_options.rules_needed([put.definition], _rules(service)):
         await service.check_rules(*needed)
-    command = cast("PutSchedule", await service.allowed(PutSchedule(name, put.definition)))
+    command = PutSchedule(name, put.definition, owners=put.owners)
+    command = cast("PutSchedule", await service.allowed(command))
     old = (await service.read(GetSchedule(name), FRESH if put.is_dry_run else STALE)).value
     if old is not None:
         command = _in_known_encoding(command, old)
@@ -358,6 +367,7 @@ async def put_schedule(call: Call, name: str, put: _Put) -> Reply[ChangedSchedul
         is_unchanged = old is not None and old.definition == command.definition
         return Reply(_change(is_new=old is None, is_unchanged=is_unchanged))
     await service.check_rules(SCHEDULES.first_version, SCHEDULES.name)
+    await owners.check_rules(call, put.owners)
     committed = await service.propose(command)
     is_new = committed.reply.is_new
     change = _change(is_new=is_new, is_unchanged=committed.reply.is_duplicate)
@@ -423,6 +433,21 @@ async def run_schedule(call: Call, name: str, body: Members) -> Reply[SubmittedT
     """Submit a task of a schedule now, even if the schedule is paused."""
     committed = await call.service.propose(RunSchedule(name, body.get(RUN_ID, "") or new_id()))
     return await submitted_reply(call, committed.reply, committed.index, write_headers(committed))
+
+
+@resource.route(
+    "POST",
+    "/{name}/disown",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=owners.DISOWNING,
+    since=owners.FEATURE,
+    problems=["schedule_unknown"],
+)
+async def disown_schedule(call: Call, name: str, body: Members) -> Reply[owners.DisownedResponse]:
+    """Remove owners from a schedule. If they were its last, the schedule is deleted."""
+    return await owners.disown(call, Kind.SCHEDULE, name, body)
 
 
 @resource.metrics
@@ -537,6 +562,7 @@ def _schedule(view: ScheduleView) -> ScheduleResponse:
         "submitted": view.submitted,
         "missed": view.missed,
         "skipped": view.skipped,
+        "owners": list(view.owners),
     }
 
 

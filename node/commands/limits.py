@@ -13,7 +13,7 @@ from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import print_object, print_table
 
-COLUMNS = ("name", "concurrency", "rate", "per", "in_use")
+COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "owners")
 
 COUNT = click.IntRange(1, COUNT_MAX)
 

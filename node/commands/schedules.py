@@ -26,8 +26,9 @@ COLUMNS = (
     "submitted",
     "missed",
     "skipped",
+    "owners",
 )
-LEAST_FIRST = ("submitted", "timezone", "last_at", "every", "skipped", "missed")
+LEAST_FIRST = ("owners", "submitted", "timezone", "last_at", "every", "skipped", "missed")
 
 
 @click.group("schedules", cls=ListGroup)

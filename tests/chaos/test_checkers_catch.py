@@ -55,6 +55,7 @@ _UNOPTED = "no row tells of the options of task types"
 _RARE = "the judge itself needs more seeds"
 _UNTIMED = "no row tells the time by which the cluster goes"
 _UNLIMITED = "the history does not record keys, limits and tenants"
+_UNOWNED = "the history does not record owners"
 _UNREPAIRED = "no row tells whether a damaged file was found and replaced"
 _UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
@@ -104,6 +105,11 @@ UNSEEN = {
     "forget-votes": _NOT_YET,
     "keys-freed-at-timeout": _UNLIMITED,
     "units-freed-at-timeout": _UNLIMITED,
+    "others-pruned": _UNOWNED,
+    "owners-dropped-by-hand": _UNOWNED,
+    "owners-lost-in-snapshots": _UNOWNED,
+    "owners-overruled": _UNOWNED,
+    "workers-replace-limits": _UNOWNED,
     "overruns-overlap": _UNSCHEDULED,
     "keys-out-of-order": _UNLIMITED,
     "keys-shared": _UNLIMITED,

@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -139,6 +140,10 @@ WRITTEN = {
     SetLimit(
         "l", LimitSettings(1, Rate(2, 3), per_tenant=True)
     ): "9421a16c930193020301c3a764656661756c74",
+    SetLimit(
+        "l", LimitSettings(1), owners=("m",), only_if_missing=True
+    ): "9621a16c9301c0c2a764656661756c7491a16dc3",
+    Disown(Kind.LIMIT, "l", ("m",)): "952fa56c696d6974a16c91a16da764656661756c74",
     DeleteLimit("l"): "9322a16ca764656661756c74",
     Submit(
         (KEYED,)

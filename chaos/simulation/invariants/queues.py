@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
+from quorate.chaos.simulation.invariants.owners import OwnerPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
 from quorate.chaos.simulation.invariants.type_options import TypePromises
@@ -133,6 +134,7 @@ class Promises:
         self._schedules = SchedulePromises(machine)
         self._flow = FlowPromises(machine)
         self._tenants = TenantTurns(machine)
+        self._owners = OwnerPromises(machine)
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -154,6 +156,7 @@ class Promises:
         yield from self._schedules.after(answered, events)
         yield from self._flow.after(answered, events)
         yield from self._tenants.after(events)
+        yield from self._owners.after(answered)
         entry = _Entry.of(answered)
         self._losses.hear(answered)
         for event in events:

@@ -20,6 +20,13 @@ from quorate.cluster.state_machine.records.limit_registry import (
     tenant_limiter,
 )
 from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.owners import (
+    OWNERS_FROM,
+    Owners,
+    claim,
+    described,
+    too_early,
+)
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.records.sub_queues import Head, LimitedSubQueue, SubQueue
@@ -43,14 +50,25 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     """Replace a queue's settings, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; QUEUES_FULL when too many queues have
-    settings.
+    settings; as `owners.claim`.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
     queues = state.open_namespace(command.namespace).queues
     known = queues.by_name.get(command.queue)
     before = NO_SETTINGS if known is None else known.settings
+    owners = claim(
+        () if known is None else known.owners,
+        command.owners,
+        item=f"queue {command.queue}",
+        is_change=before != command.settings,
+        version=state.machine_version,
+    )
+    if isinstance(owners, Refused):
+        return owners
     if before == command.settings:
+        if known is not None and before != NO_SETTINGS:
+            set_owners(state, known, owners)
         return SettingsChanged(command.queue, is_duplicate=True)
     if before == NO_SETTINGS and queues.with_settings >= SET_QUEUES_MAX:
         return Refused(
@@ -63,6 +81,10 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     queues.set_settings(queue, command.settings)
     limit_queue(state, command.namespace, queue)
     state.happened_to_cluster("queue_changed", queue=queue.name)
+    if command.settings == NO_SETTINGS:
+        queue.owners = ()  # There is nothing left to own.
+    else:
+        set_owners(state, queue, owners)
     queues.close_if_idle(queue)
     return SettingsChanged(command.queue, is_new=before == NO_SETTINGS)
 
@@ -79,13 +101,48 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     """Create or replace a limit, and lease the tasks that may start now.
 
     Refused: UPGRADE_PENDING before state machine version 3; LIMITS_FULL when there are too many
-    limits.
+    limits; as `owners.claim`.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
         return _too_early(state)
+    if command.only_if_missing and state.machine_version < OWNERS_FROM:
+        return too_early(state.machine_version)
+    key = (command.namespace, command.name)
+    known = state.flow.by_key.get(key)
+    if known is not None and command.only_if_missing:
+        return SettingsChanged(command.name, is_duplicate=True)
+    owners = claim(
+        () if known is None else known.owners,
+        command.owners,
+        item=f"limit {command.name}",
+        is_change=known is None or known.settings != command.settings,
+        version=state.machine_version,
+    )
+    if isinstance(owners, Refused):
+        return owners
+    reply = _replace_limit(state, command, known)
+    if not isinstance(reply, Refused):
+        set_owners(state, state.flow.by_key[key], owners)
+    return reply
+
+
+def set_owners(state: State, item: Limit | Queue, owners: Owners) -> None:
+    """Replace the owners of a limit, or of a queue that has settings."""
+    if owners == item.owners:
+        return
+    item.owners = owners
+    if isinstance(item, Queue):
+        text = described(f"queue {item.name}", owners)
+        state.happened_to_cluster("owners_changed", queue=item.name, error=text)
+    else:
+        state.happened_to_cluster("owners_changed", error=described(f"limit {item.key[1]}", owners))
+
+
+def _replace_limit(
+    state: State, command: SetLimit, known: Limit | None
+) -> SettingsChanged | Refused:
     flow = state.flow
     key = (command.namespace, command.name)
-    known = flow.by_key.get(key)
     if known is not None and known.settings == command.settings:
         return SettingsChanged(command.name, is_duplicate=True)
     if known is None and len(flow.by_key) >= LIMITS_MAX:
@@ -95,9 +152,10 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
             ("limits_full", LIMITS_MAX),
         )
 
+    limit = Limit(key, command.settings)
     if known is not None:
         flow.remove(known)
-    limit = Limit(key, command.settings)
+        limit.owners = known.owners
     flow.add(limit)
     if known is not None and known.settings.per_tenant == limit.settings.per_tenant:
         _keep_rates(state, known.limiters, limit.limiter)
@@ -123,15 +181,16 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     key = (command.namespace, command.name)
     limit = state.flow.by_key.get(key)
     if limit is None:
-        return Refused(
-            Refusal.LIMIT_UNKNOWN,
-            f"there is no limit {command.name}",
-            ("limit_unknown", command.name),
-        )
+        return unknown(command.name)
     state.flow.remove(limit)
     _ask_again(state, key)
     state.happened_to_cluster("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
+
+
+def unknown(name: str) -> Refused:
+    """The refusal of a command for a limit that does not exist."""
+    return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {name}", ("limit_unknown", name))
 
 
 def limit_queue(state: State, namespace: str, queue: Queue) -> None:

@@ -5,7 +5,7 @@ All of them were added in state machine version 3.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -29,6 +29,8 @@ class SetQueue(Command[SettingsChanged | Refused]):
     queue: str
     settings: QueueSettings
     namespace: str = DEFAULT_NAMESPACE
+    # The modules that declare this: see `records/owners.py`.
+    owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +41,10 @@ class SetLimit(Command[SettingsChanged | Refused]):
     name: str
     settings: LimitSettings
     namespace: str = DEFAULT_NAMESPACE
+    # The modules that declare this: see `records/owners.py`.
+    owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
+    # Whether to leave a limit that exists as it is.
+    only_if_missing: bool = field(default=False, metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.registry import answers
@@ -19,6 +19,8 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 
+UNKNOWN_SHOWN_MS = 600_000  # How long an unknown limit is listed after its last task has started.
+
 
 class LimitView(NamedTuple):
     """A limit as it was when the query was answered."""
@@ -26,6 +28,7 @@ class LimitView(NamedTuple):
     name: str
     settings: LimitSettings
     in_use: int  # The units that running tasks use, added up over all tenants.
+    owners: tuple[str, ...] = ()
 
 
 class LimitPage(NamedTuple):
@@ -55,6 +58,41 @@ class ListLimits(Query[LimitPage]):
     namespace: str = DEFAULT_NAMESPACE
 
 
+class UnknownLimit(NamedTuple):
+    """The latest task of a queue that started without the limit *name*, which does not exist."""
+
+    name: str
+    queue: str
+    task_id: str
+    type: str
+
+
+@dataclass(frozen=True, slots=True)
+class ListUnknownLimits(Query[tuple[UnknownLimit, ...]]):
+    """The limits that do not exist, but that tasks which started recently have named.
+
+    A node knows only of the tasks that started after its last loaded snapshot.
+    """
+
+    namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
+
+
+@answers(ListUnknownLimits, scope=no_queue, hides=Hides.RECORDS)
+def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, ...]:
+    """The unknown limits, sorted by name and queue."""
+    flow = state.flow
+    uses = [
+        UnknownLimit(name, queue, task_id, type_)
+        for (namespace, name, queue), (task_id, type_, at_ms) in flow.unknown_uses.items()
+        if namespace == query.namespace
+        and (namespace, name) not in flow.by_key
+        and flow.now_ms - at_ms < UNKNOWN_SHOWN_MS
+        and (query.sees is None or query.sees(queue))
+    ]
+    return tuple(sorted(uses))
+
+
 @answers(GetLimit, scope=no_queue, hides=Hides.NOTHING)
 def get(state: State, query: GetLimit) -> LimitView | None:
     """The limit, if it is set."""
@@ -79,4 +117,4 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
 
 def _view(limit: Limit) -> LimitView:
     in_use = sum([limiter.used for limiter in limit.limiters.values()])
-    return LimitView(limit.key[1], limit.settings, in_use)
+    return LimitView(limit.key[1], limit.settings, in_use, owners=limit.owners)

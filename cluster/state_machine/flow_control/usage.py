@@ -24,6 +24,8 @@ def take(state: State, task: Task) -> None:
     if not spec.has_limiters:
         return
     flow = state.flow
+    if spec.limits:
+        flow.note_unknown(task.id, spec)
     for limiter, share in flow.limiters_of(spec):
         if state.machine_version >= SAVINGS_FROM:
             limiter.last_sort_key = task.sort_key

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.overrun_records import Overruns
@@ -25,6 +25,8 @@ Limits = tuple[tuple[str, int], ...]
 # Pairs of a limiter and the number of its units that a task needs.
 Limiters = tuple[tuple[Limiter, int], ...]
 
+UNKNOWN_USES_MAX: Final = 100
+
 _by_key = attrgetter("key")
 by_timer = attrgetter("timer")
 
@@ -32,11 +34,12 @@ by_timer = attrgetter("timer")
 class Limit:
     """A named concurrency or rate limit that an operator has defined."""
 
-    __slots__ = ("key", "limiters", "settings")
+    __slots__ = ("key", "limiters", "owners", "settings")
 
     def __init__(self, key: LimitKey, settings: LimitSettings) -> None:
         self.key = key
         self.settings = settings
+        self.owners: tuple[str, ...] = ()  # See `owners.py`.
         # If each tenant has a separate limit, this maps each tenant to its limiter. Otherwise there
         # is one limiter, stored under the key None.
         self.limiters: dict[str | None, Limiter] = {}
@@ -67,6 +70,7 @@ class FlowControl:
         "postponed",
         "sub_queues",
         "timers",
+        "unknown_uses",
         "version",
     )
 
@@ -82,6 +86,10 @@ class FlowControl:
         # tasks later in the same log entry. See `scheduling/isolation.py`.
         self.postponed: dict[Limiter, None] = {}
         self.overruns = Overruns()  # The runs that have timed out, but still use their units.
+        # The latest task that started without a limit because it does not exist, by namespace,
+        # limit and queue: its id, its type and the cluster time. This serves only for warnings. No
+        # rule reads it, and snapshots do not have it.
+        self.unknown_uses: dict[tuple[str, str, str], tuple[str, str, int]] = {}
         self.now_ms = 0  # The cluster time of the newest entry.
         # Incremented when a limit is added, or a limiter is removed or replaced. This invalidates
         # the cache of `limiters_of`.
@@ -98,6 +106,16 @@ class FlowControl:
         del self.by_key[limit.key]
         self.listing.remove(limit)
         self.retire(limit.limiters.values())
+
+    def note_unknown(self, task_id: str, spec: SharedSpec) -> None:
+        """Remember the limits that a starting task names, but that do not exist."""
+        for name, _ in spec.limits:
+            if (spec.namespace, name) in self.by_key:
+                continue
+            uses, key = self.unknown_uses, (spec.namespace, name, spec.queue)
+            if uses.pop(key, None) is None and len(uses) >= UNKNOWN_USES_MAX:
+                del uses[next(iter(uses))]
+            uses[key] = (task_id, spec.type, self.now_ms)
 
     def retire(self, limiters: Iterable[Limiter]) -> None:
         """Stop using limiters that were replaced.

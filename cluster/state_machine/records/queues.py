@@ -36,6 +36,7 @@ class Queue:
         "overrun_keys",
         "overrun_tasks",
         "overruns",
+        "owners",
         "pending",
         "served",
         "settings",
@@ -49,6 +50,7 @@ class Queue:
     def __init__(self, name: str, shares: QueueShares) -> None:
         self.name = name
         self.settings = NO_SETTINGS
+        self.owners: tuple[str, ...] = ()  # Of the settings: see `owners.py`.
         # Enforces the queue's concurrency and rate limits. None if the queue has neither.
         self.limiter: Limiter | None = None
         # The limiters that enforce the queue's per-tenant limits, by tenant.

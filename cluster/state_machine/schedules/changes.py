@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.owners import Owners, claim, described
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.commands import (
@@ -49,7 +50,7 @@ def _of_definition(command: PutSchedule) -> Scope:
 
 
 def _of_name(command: DeleteSchedule | PauseSchedule | ResumeSchedule | RunSchedule) -> Scope:
-    return (UsesRecord(GetSchedule(command.name), _unknown(command.name)),)
+    return (UsesRecord(GetSchedule(command.name), unknown(command.name)),)
 
 
 @handles(
@@ -64,7 +65,7 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
     """Create or replace a schedule.
 
     Refused: UPGRADE_PENDING before state machine version 3; SCHEDULES_FULL when there are too many
-    schedules; CLUSTER_FULL when the schedule would exceed the memory quota.
+    schedules; CLUSTER_FULL when the schedule would exceed the memory quota; as `owners.claim`.
     """
     if state.machine_version < SCHEDULES_FROM:
         return Refused(
@@ -73,9 +74,39 @@ def put(state: State, command: PutSchedule) -> ScheduleChanged | Refused:
             f"version {SCHEDULES_FROM}",
             ("early_schedule", state.machine_version),
         )
+    by_key, key = state.of(Schedules).by_key, (command.namespace, command.name)
+    known = by_key.get(key)
+    owners = claim(
+        () if known is None else known.owners,
+        command.owners,
+        item=f"schedule {command.name}",
+        is_change=known is None or known.definition != command.definition,
+        version=state.machine_version,
+    )
+    if isinstance(owners, Refused):
+        return owners
+    reply = _define(state, command, known)
+    if not isinstance(reply, Refused):
+        set_owners(state, by_key[key], owners)
+    return reply
+
+
+def set_owners(state: State, schedule: Schedule, owners: Owners) -> None:
+    """Replace the owners of a schedule."""
+    if owners == schedule.owners:
+        return
+    state.bytes_used -= schedule_bytes(schedule)
+    schedule.owners = owners
+    state.bytes_used += schedule_bytes(schedule)
+    text = described(f"schedule {schedule.name}", owners)
+    due_occurrences.happened(state, "owners_changed", schedule, text)
+
+
+def _define(
+    state: State, command: PutSchedule, known: Schedule | None
+) -> ScheduleChanged | Refused:
     schedules = state.of(Schedules)
     definition = command.definition
-    known = schedules.by_key.get((command.namespace, command.name))
     if known is not None and known.definition == definition:
         return ScheduleChanged(known.name, is_duplicate=True)
     if known is None and len(schedules) >= SCHEDULES_MAX:
@@ -133,7 +164,7 @@ def delete(state: State, command: DeleteSchedule) -> ScheduleChanged | Refused:
     """Delete a schedule. Its tasks are kept."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
-        return _unknown(command.name)
+        return unknown(command.name)
     state.bytes_used -= schedule_bytes(schedule)
     state.of(Schedules).remove(schedule)
     due_occurrences.happened(state, "schedule_deleted", schedule)
@@ -152,7 +183,7 @@ def pause(state: State, command: PauseSchedule) -> ScheduleChanged | Refused:
     """Pause a schedule, or replace the note of a paused one."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
-        return _unknown(command.name)
+        return unknown(command.name)
     if schedule.is_paused and schedule.note == command.note:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, command.note, is_paused=True)
@@ -172,7 +203,7 @@ def resume(state: State, command: ResumeSchedule) -> ScheduleChanged | Refused:
     """Continue a paused schedule."""
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
-        return _unknown(command.name)
+        return unknown(command.name)
     if not schedule.is_paused:
         return ScheduleChanged(schedule.name, is_duplicate=True)
     _set_paused(state, schedule, None, is_paused=False)
@@ -191,7 +222,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     """
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
-        return _unknown(command.name)
+        return unknown(command.name)
     task = state.task(command.namespace, command.task_id)
     if task is not None and task.spec.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
@@ -205,7 +236,8 @@ def _set_paused(state: State, schedule: Schedule, note: str | None, *, is_paused
     state.of(Schedules).set_paused(schedule, is_paused=is_paused)
 
 
-def _unknown(name: str) -> Refused:
+def unknown(name: str) -> Refused:
+    """The refusal of a command for a schedule that does not exist."""
     return Refused(
         Refusal.SCHEDULE_UNKNOWN, f"there is no schedule {name}", ("schedule_unknown", name)
     )

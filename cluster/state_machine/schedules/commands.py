@@ -6,7 +6,7 @@ They follow the conventions in `state_machine/commands.py`, and were added in st
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Noted, Refused
@@ -38,6 +38,8 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
     name: str
     definition: Definition
     namespace: str = DEFAULT_NAMESPACE
+    # The modules that declare this: see `records/owners.py`.
+    owners: tuple[str, ...] = field(default=(), metadata={"since": 4})
 
     def described(self) -> dict[str, Any]:
         """The fields for `/cluster/log`."""
@@ -51,6 +53,7 @@ class PutSchedule(Command[ScheduleChanged | Refused]):
             "catch_up": definition.catch_up.value,
             "jitter_ms": definition.jitter_ms,
             "namespace": self.namespace,
+            "owners": list(self.owners),
         }
 
 

@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.state import State
 
 # The counters of all schedules. Add new ones only at the end.
 COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ever")
-_SCHEDULES = Layout(Schedule, last={3: "skipped"}, derived=("timer",))
+_SCHEDULES = Layout(Schedule, last={3: "skipped"}, derived=("timer", "owners"))
 
 
 def _dump_counts(state: State) -> Contents:

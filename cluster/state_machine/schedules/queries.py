@@ -56,6 +56,7 @@ class ScheduleView(NamedTuple):
     missed: int
     skipped: int
     backlog: int  # How many missed occurrences still wait to run.
+    owners: tuple[str, ...] = ()
 
 
 class SchedulePage(NamedTuple):
@@ -220,6 +221,7 @@ def _view(state: State, schedule: Schedule) -> ScheduleView:
         missed=schedule.missed,
         skipped=schedule.skipped,
         backlog=len(schedule.backlog),
+        owners=schedule.owners,
     )
 
 

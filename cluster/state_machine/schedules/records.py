@@ -125,6 +125,7 @@ class Schedule:
     backlog: tuple[int, ...] = ()
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
+    owners: tuple[str, ...] = ()  # See `records/owners.py`. `owners/part.py` stores them.
 
     @property
     def key(self) -> ScheduleKey:

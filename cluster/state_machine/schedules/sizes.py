@@ -17,7 +17,8 @@ SCHEDULE_BYTES: Final = 2_000  # Size of a schedule, including its next run time
 
 def schedule_bytes(schedule: Schedule) -> int:
     """Size of a schedule without its tasks."""
-    return SCHEDULE_BYTES + definition_bytes(schedule.definition) + text_bytes(schedule.note)
+    size = SCHEDULE_BYTES + definition_bytes(schedule.definition) + text_bytes(schedule.note)
+    return size + sum(map(text_bytes, schedule.owners))
 
 
 def definition_bytes(definition: Definition) -> int:

@@ -135,6 +135,7 @@ class QueueView(NamedTuple):
     by_status: tuple[tuple[TaskStatus, int], ...]  # All statuses, in the order of the enumeration.
     pending_since_ms: int | None  # Cluster time at which its oldest pending task became pending.
     settings: QueueSettings = NO_SETTINGS
+    owners: tuple[str, ...] = ()
 
 
 class QueuePage(NamedTuple):
@@ -220,4 +221,5 @@ def _queue(queue: Queue) -> QueueView:
         by_status=tuple(queue.by_status.items()),
         pending_since_ms=None if arrival is None else arrival // ARRIVALS_PER_MS,
         settings=queue.settings,
+        owners=queue.owners,
     )

@@ -6,6 +6,7 @@ import { h } from "../dom.js";
 import { duration, number } from "../format.js";
 import {
 	actionButton,
+	declaredNote,
 	empty,
 	link,
 	nextPage,
@@ -13,8 +14,10 @@ import {
 	request,
 	rowButton,
 	table,
+	taskLink,
 	titled,
 } from "../parts.js";
+import { unknownLimit } from "../verdicts.js";
 
 const COLUMNS = {
 	Limit: "grow",
@@ -31,10 +34,13 @@ export const limits = {
 	events: () => ({}),
 	load: ({ query }) => read("limits", { cursor: query.cursor }),
 
-	view({ limits: listed, next }) {
+	view({ limits: listed, next, unknown }) {
 		return [
 			h("p.crumbs", link(["queues"], "Queues")),
 			titled("Limits", actionButton("New limit", create)),
+			unknown.map((use) =>
+				h("p.why.warn", `! ${unknownLimit(use)} Latest: `, taskLink(use.task_id)),
+			),
 			listed.length
 				? table(
 						"Limits",
@@ -52,12 +58,12 @@ export const limits = {
 };
 
 const cells = (one) => [
-	one.name,
+	[one.name, one.owners.map((owner) => h("span.tag.wide", { title: "Declared in" }, owner))],
 	used(one),
 	one.rate ? [rated(one.rate), one.per && ` for each ${one.per}`] : "–",
 	[
 		rowButton("Change", one.name, () => set(one.name, one)),
-		rowButton("Delete", one.name, () => remove(one.name)),
+		rowButton("Delete", one.name, () => remove(one)),
 	],
 ];
 
@@ -88,10 +94,10 @@ export function entered({ concurrency, rate }, before) {
 	};
 }
 
-const set = (name, { concurrency, rate, per }) =>
+const set = (name, { concurrency, rate, per, owners }) =>
 	ask({
 		question: `Change ${name}?`,
-		detail: "The limit applies at once. Running tasks go on.",
+		detail: `The limit applies at once. Running tasks go on.${declaredNote({ owners })}`,
 		fields: asked(concurrency, rate),
 		run: (values) => put(name, { ...entered(values, rate), per }),
 		done: `${name} is changed.`,
@@ -108,10 +114,10 @@ const create = () =>
 
 const put = (name, settings) => change("PUT", `limits/${part(name)}`, settings);
 
-const remove = (name) =>
+const remove = ({ name, owners }) =>
 	ask({
 		question: `Delete ${name}?`,
-		detail: "Tasks that name it will run without a limit.",
+		detail: `Tasks that name it will run without a limit.${declaredNote({ owners })}`,
 		isDangerous: true,
 		run: () => change("DELETE", `limits/${part(name)}`),
 		done: `${name} is deleted.`,

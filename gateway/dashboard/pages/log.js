@@ -57,6 +57,7 @@ const OTHERS = {
 	queue_changed: "The settings of the queue {queue} were changed",
 	limit_changed: "The {error} was changed",
 	limit_deleted: "The {error} was deleted",
+	owners_changed: "The {error}",
 	worker_joined: "{worker} joined through {node}",
 	worker_draining: "{worker} gets no more tasks",
 	worker_left: "{worker} left",

@@ -38,11 +38,12 @@ export const overview = {
 	events: () => ({}),
 
 	async load(_route, before) {
-		const [listed, history, { queues, next }, { workers }] = await Promise.all([
+		const [listed, history, { queues, next }, { workers }, { unknown }] = await Promise.all([
 			readNodes(),
 			readHistory(before),
 			read("queues"),
 			read("workers"),
+			read("limits", { limit: 1 }),
 		]);
 		// `queues` is only the first page. If there are more pages, read the tasks in any case.
 		const readIfAny = (state, ...request) =>
@@ -61,13 +62,13 @@ export const overview = {
 		const stuck = waiting.find((task) => task.waiting_for === "worker") ?? waiting[0];
 		const killer = [...active, ...failing.filter(isRecent)].find(hasLostWorkers);
 		const code = { dead, latest: failing[0], samples, killer };
-		return { listed, history, queues, workers, stuck, code };
+		return { listed, history, queues, workers, stuck, unknown, code };
 	},
 
-	view({ listed, history, queues, workers, stuck, code }) {
+	view({ listed, history, queues, workers, stuck, unknown, code }) {
 		const verdicts = [
 			["Cluster", ofCluster(listed, history)],
-			["Queues", ofQueues(queues, stuck)],
+			["Queues", ofQueues(queues, stuck, unknown)],
 			["Workers", ofWorkers(workers)],
 			["Your code", ofCode(code, history)],
 		];

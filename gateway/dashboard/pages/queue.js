@@ -7,8 +7,10 @@ import { h } from "../dom.js";
 import { compact, duration, number } from "../format.js";
 import {
 	actionButton,
+	declaredNote,
 	fact,
 	link,
+	ownersFact,
 	pausedTag,
 	STATUSES,
 	startWorker,
@@ -70,6 +72,7 @@ export const queue = {
 				fact("Submitted", rate(one.submitted_per_second)),
 				fact("Completed", rate(one.completed_per_second)),
 				limited(one.settings),
+				ownersFact(one),
 			),
 			waited(one.name, history),
 		];
@@ -91,10 +94,10 @@ function limited(settings) {
 	);
 }
 
-const limit = ({ name, settings }) =>
+const limit = ({ name, settings, owners }) =>
 	ask({
 		question: `Limit ${name}?`,
-		detail: "It applies at once. Running tasks go on.",
+		detail: `It applies at once. Running tasks go on.${declaredNote({ owners })}`,
 		fields: asked(settings.max_concurrency, settings.rate),
 		run(values) {
 			const { concurrency, rate } = entered(values, settings.rate);

@@ -3,7 +3,7 @@
 import { part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, moment, number, since } from "../format.js";
-import { block, fact, link, pausedTag, titled } from "../parts.js";
+import { block, fact, link, ownersFact, pausedTag, titled } from "../parts.js";
 import { given } from "../route.js";
 import { buttons, lastTask, when } from "./schedules.js";
 import { OPEN } from "./task.js";
@@ -17,7 +17,7 @@ export const schedule = {
 
 	view(one) {
 		const { name, paused, note, next, queued, backlog, last, ...others } = one;
-		const { submitted, missed, skipped, ...definition } = others;
+		const { submitted, missed, skipped, owners, ...definition } = others;
 		const why = reasons(one).filter(Boolean);
 		return [
 			h("p.crumbs", link(["schedules"], "Schedules")),
@@ -30,6 +30,7 @@ export const schedule = {
 				fact("Tasks", link(["tasks"], number(submitted), { schedule: name })),
 				fact("Missed", number(missed)),
 				fact("Skipped", number(skipped)),
+				ownersFact({ owners }),
 			),
 			h("h2", "Why did it not run?"),
 			(why.length

@@ -79,7 +79,9 @@ export const tasks = {
 };
 
 const isSearch = (query) =>
-	Object.keys(query).some((name) => /^((text|error|origin)$|meta\.|created_|finished_|code_)/.test(name));
+	Object.keys(query).some((name) =>
+		/^((text|error|origin)$|meta\.|created_|finished_|code_)/.test(name),
+	);
 
 const filters = ({ cursor, ...query }) => query;
 

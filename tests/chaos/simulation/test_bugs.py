@@ -21,6 +21,10 @@ PROFILED = (
     "hidden-outages-lost",
     "no-stickiness",
     "one-step-backtracking",
+    "others-pruned",
+    "owners-dropped-by-hand",
+    "owners-lost-in-snapshots",
+    "owners-overruled",
     "parcels-of-another-term",
     "past-dates-are-delays",
     "read-back-is-durable",
@@ -33,6 +37,7 @@ PROFILED = (
     "snapshot-commits-the-log",
     "time-not-handed-over",
     "transfer-waits-for-disk",
+    "workers-replace-limits",
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft

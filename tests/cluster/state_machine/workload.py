@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -79,6 +80,7 @@ TAGS = ("gpu", "ssd")
 NODES = ("node1", "node2")
 VERSIONS = (1, 2, 3, 4)
 SCHEDULES = ("hourly", "nightly")
+ITEMS = ((Kind.LIMIT, "api"), (Kind.QUEUE, "images"), (Kind.SCHEDULE, "hourly"))
 ACTIONS = (OperationKind.RETRY, OperationKind.CANCEL, OperationKind.DELETE)
 WALL_MS = 1_700_000_000_000
 
@@ -151,7 +153,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (2, SetCalendar(-rng.randint(0, 5_000)) if machine.version >= DATES_FROM else Tick()),
         (5, Tick()),
         *schedule_draws(rng, index, machine),
-        *flow_draws(rng, machine),
+        *flow_draws(rng, index, machine),
     )
     weights = [weight for weight, _ in draws]
     return rng.choices([command for _, command in draws], weights)[0]
@@ -164,7 +166,7 @@ def schedule_draws(
         return ()
     name = rng.choice(SCHEDULES)
     return (
-        (3, PutSchedule(name, definition(rng, name))),
+        (3, PutSchedule(name, definition(rng, name), owners=owners_at(index, machine))),
         (1, DeleteSchedule(name)),
         (2, PauseSchedule(name, rng.choice((None, "holidays")))),
         (3, ResumeSchedule(name)),
@@ -173,7 +175,9 @@ def schedule_draws(
     )
 
 
-def flow_draws(rng: random.Random, machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
+def flow_draws(
+    rng: random.Random, index: int, machine: StateMachine
+) -> tuple[tuple[int, Command[Any]], ...]:
     if machine.version < 3:
         return ()
     concurrency, rate = rng.choice((None, 1, 3)), rng.choice((None, Rate(2, 1_000, 2)))
@@ -181,11 +185,16 @@ def flow_draws(rng: random.Random, machine: StateMachine) -> tuple[tuple[int, Co
         concurrency, rate, rng.choice((None, 20)), rng.randint(1, 3), rng.choice((None, 1)),
         tenant_weights=(("a", 2),),
     )  # fmt: skip
+    owners = owners_at(index, machine)
     return (
-        (2, SetQueue(rng.choice(QUEUES), rng.choice((queue, QueueSettings())))),
-        (2, SetLimit("api", LimitSettings(concurrency, rate, rng.random() < 0.5))),
-        (2, DeleteLimit("api")),
+        (2, SetQueue(rng.choice(QUEUES), rng.choice((queue, QueueSettings())), owners=owners)),
+        (2, SetLimit("api", LimitSettings(concurrency, rate, rng.random() < 0.5), owners=owners)),
+        (2, Disown(*ITEMS[index // 3 % 3], owners) if owners else DeleteLimit("api")),
     )
+
+
+def owners_at(index: int, machine: StateMachine) -> tuple[str, ...]:
+    return ((), ("shop",), ("mail", "shop"))[index % 3] if machine.version >= 4 else ()
 
 
 def definition(rng: random.Random, name: str) -> Definition:

@@ -218,3 +218,20 @@ async def test_a_submission_can_be_repeated_with_another_token(guarded, web, roo
     second, _ = await root.ask("POST", "/tasks", **task)
 
     assert (first, second) == (201, 200)
+
+
+async def test_only_what_is_in_the_tokens_queues_can_be_disowned(shop, root):
+    task = {"type": "a", "data": 1, "queue": "z.payroll"}
+    await root.ask("PUT", "/schedules/owned", every=10**7, task=task, owners=["tasks"])
+    paths = (
+        "/schedules/owned",
+        "/schedules/none",
+        "/queues/z.payroll",
+        "/limits/a",
+        "/queues/z.shop",
+    )
+
+    answers = [await shop.ask("POST", f"{path}/disown", owners=["tasks"]) for path in paths]
+
+    assert [status for status, _ in answers] == [404, 404, 403, 403, 200]
+    assert (await root.get("/schedules/owned"))["owners"] == ["tasks"]

@@ -11,7 +11,12 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
     SettingsChanged,
 )
-from quorate.cluster.state_machine.flow_control.queries import GetLimit, ListLimits
+from quorate.cluster.state_machine.flow_control.queries import (
+    UNKNOWN_SHOWN_MS,
+    GetLimit,
+    ListLimits,
+    ListUnknownLimits,
+)
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.conftest import Driver
@@ -336,3 +341,26 @@ def test_a_task_that_arrives_when_a_rate_opens_does_not_keep_it_closed(driver):
     driver.submit("c", type="other", limits=API)
 
     assert driver.running() == ["a", "b"]
+
+
+def test_a_limit_is_listed_as_unknown_for_ten_minutes_after_a_start(driver):
+    driver.limit("known", concurrency=9)
+    driver.worker(slots=2)
+    driver.submit("a", "b", limits=(("crn", 1), ("known", 1)))
+
+    listed = driver.machine.answer(ListUnknownLimits())
+    hidden = driver.machine.answer(ListUnknownLimits(sees=lambda queue: queue != "default"))
+    driver.work_off()
+    driver.after(UNKNOWN_SHOWN_MS)
+
+    assert (listed, hidden) == ((("crn", "default", "b", "t"),), ())
+    assert driver.machine.answer(ListUnknownLimits()) == ()
+
+
+def test_only_the_latest_unknown_limits_are_remembered(driver):
+    names = [f"l{number:03}" for number in range(104)]
+    driver.worker(slots=13)
+    for first in range(0, len(names), 8):
+        driver.submit(f"t{first}", limits=tuple((name, 1) for name in names[first : first + 8]))
+
+    assert [use.name for use in driver.machine.answer(ListUnknownLimits())] == names[-100:]

@@ -99,10 +99,11 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
         "blocked_waiters", "largest", "tenant", "timer", "used", "waiters",
     }  # fmt: skip
-    assert set(Limit.__slots__) == {"limiters", "key", "settings"}
+    assert set(Limit.__slots__) == {"limiters", "key", "settings", "owners"}
     assert set(FlowControl.__slots__) == {
         "by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version",
         "overruns",
+        "unknown_uses",  # It serves only for warnings.
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
     assert set(Tenant.__slots__) == {"heads", "rank", "served", "since"}
@@ -113,7 +114,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Queue.__slots__) == {
         "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
         "size", "tenant_limiters", "tenant_weights", "tenants", "shares",
-        "overruns", "overrun_keys", "overrun_tasks",
+        "overruns", "overrun_keys", "overrun_tasks", "owners",
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}

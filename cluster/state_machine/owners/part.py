@@ -1,0 +1,52 @@
+"""Owners as a part of the state. They are kept in the records of the items that they own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.owners.disowning import Item, Kind, find
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
+from quorate.cluster.state_machine.records.queues import Queue
+from quorate.cluster.state_machine.records.settings import NO_SETTINGS
+from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.cluster.state_machine.state import State
+
+
+def _items(state: State) -> Iterator[tuple[Kind, tuple[str, str], Item]]:
+    """Each item that can have owners, with its namespace and name."""
+    for limit in state.flow.listing:
+        yield Kind.LIMIT, limit.key, limit
+    for name, namespace in state.namespaces.items():
+        for queue in namespace.queues:
+            yield Kind.QUEUE, (name, queue.name), queue
+    for schedule in state.of(Schedules):
+        yield Kind.SCHEDULE, schedule.key, schedule
+
+
+def _dump(state: State) -> Contents:
+    rows = ((kind.value, *key, item.owners) for kind, key, item in _items(state) if item.owners)
+    return batches(rows, lambda row: sum(map(len, row[-1])))
+
+
+def _load(loading: Loading, *rows: Row) -> None:
+    for kind, namespace, name, owners in rows:
+        item = find(loading.state, Kind(kind), namespace, name)
+        if item is None:
+            raise ValueError(f"{kind} {name} has owners, but does not exist")
+        item.owners = loading.intern(owners)
+
+
+def _check(state: State) -> Iterator[str]:
+    for kind, (_, name), item in _items(state):
+        is_unset = isinstance(item, Queue) and item.settings == NO_SETTINGS
+        if item.owners != (() if is_unset else tuple(sorted(dict.fromkeys(item.owners)))):
+            yield f"{kind} {name} has the owners {item.owners}"
+
+
+OWNERS = Part(
+    records=None,
+    sections=(Section("owners", _dump, _load),),
+    free=None,
+    check=_check,
+    bytes_used=None,  # A schedule's size includes its owners.
+)

@@ -1,0 +1,54 @@
+"""The owners of a limit, a queue's settings or a schedule: the modules whose code declares it.
+
+A change that names no owners leaves them as they are, so operators can change everything by hand.
+An item loses its owners when it is deleted. `owners/` has the rest of this feature.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+
+OWNERS_FROM: Final = 4  # The first state machine version that records owners.
+OWNERS_MAX: Final = 100  # How many owners one item may have.
+
+Owners = tuple[str, ...]  # In a record, they are sorted and distinct.
+
+
+def claim(
+    current: Owners, claimed: Owners, *, item: str, is_change: bool, version: int
+) -> Owners | Refused:
+    """The owners of *item* after a command that sets it in the name of *claimed*.
+
+    An item without owners is adopted. Others may join its owners, but not change it.
+    """
+    if not claimed:
+        return current
+    if version < OWNERS_FROM:
+        return too_early(version)
+    if is_change and current and not any(owner in current for owner in claimed):
+        return Refused(
+            Refusal.OWNED_BY_OTHERS,
+            f"{item} belongs to {', '.join(current)}, and has other settings there",
+        )
+    owners = tuple(sorted(dict.fromkeys((*current, *claimed))))
+    if len(owners) > OWNERS_MAX:
+        return Refused(
+            Refusal.TOO_LARGE, f"{item} would have {len(owners)} owners, the limit is {OWNERS_MAX}"
+        )
+    return owners
+
+
+def too_early(version: int) -> Refused:
+    """The refusal of a command with owners under earlier rules."""
+    return Refused(
+        Refusal.UPGRADE_PENDING,
+        f"the cluster uses version {version} of its rules; owners need version {OWNERS_FROM}",
+    )
+
+
+def described(item: str, owners: Owners) -> str:
+    """The text of the event `owners_changed`."""
+    others = f" and {len(owners) - 3} more" if len(owners) > 3 else ""
+    return f"{item} belongs to {', '.join(owners[:3])}{others}"

@@ -1,0 +1,55 @@
+"""What limits, queues and schedules have in common: the modules that own them."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.records.owners import OWNERS_FROM, OWNERS_MAX, Owners
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.resource import Feature, members_of
+from quorate.gateway.schema.response_sizes import HEADER_BYTES_MAX, text_bytes_max
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.calls import Call
+
+FEATURE = Feature("owners", OWNERS_FROM)
+PROBLEMS = ("owned_by_others", "too_large")  # Of a request that names owners.
+
+_check_owners = field_types.list_of(field_types.text(characters_max=255), items_max=OWNERS_MAX)
+OWNERS = Field(
+    "owners",
+    _check_owners,
+    "Modules that declare these settings; they are added to the owners. If there are owners, and "
+    "none of these is among them, other settings are refused with `owned_by_others`. Without this "
+    "field, the owners stay as they are.",
+    default=[],
+)
+LEAVING = Field("owners", _check_owners, "The owners to remove.", is_required=True)
+DISOWNING = members_of(Shape("Disowning", LEAVING))
+
+ShownOwners = Annotated[list[str], "The modules that declare it: see `quorate apply`."]
+
+
+class DisownedResponse(TypedDict):
+    owners: Annotated[list[str], "The owners that are left."]
+    deleted: Annotated[bool, "Whether this request removed the last owner."]
+
+
+async def check_rules(call: Call, owners: Owners) -> None:
+    """Refuse *owners* until the cluster's rules record them."""
+    if owners:
+        await call.service.check_rules(FEATURE.first_version, FEATURE.name)
+
+
+async def disown(call: Call, kind: Kind, name: str, body: Members) -> Reply[DisownedResponse]:
+    """Remove the owners that *body* names from an item."""
+    committed = await call.service.propose(Disown(kind, name, body[LEAVING]))
+    left, is_deleted = committed.reply
+    return Reply({"owners": list(left), "deleted": is_deleted}, headers=write_headers(committed))
+
+
+def bytes_max(owners: Owners) -> int:
+    """The most that *owners* add to a response."""
+    return HEADER_BYTES_MAX * len(owners) + text_bytes_max("".join(owners))

@@ -1,0 +1,40 @@
+"""Logs a warning when tasks run unlimited because they name a limit that does not exist."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
+
+_log = logging.getLogger(__name__)
+
+LOOK_SECONDS = 1.0
+
+
+class UnknownLimits:
+    """Warns once of each unknown limit, and again only after its tasks have paused."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._warned: set[str] = set()
+
+    async def run(self) -> None:
+        """Look for unknown limits until cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            self.look()
+
+    def look(self) -> None:
+        """Warn of the limits that have become unknown since the last call."""
+        uses = {use.name: use for use in self._replica.machine.answer(ListUnknownLimits())}
+        for name in sorted(uses.keys() - self._warned):
+            _log.warning(
+                "task %s of type %r names the limit %s, which does not exist, so it is not limited;"
+                " create the limit with `quorate apply` or `quorate limits set`",
+                uses[name].task_id,
+                uses[name].type,
+                name,
+            )
+        self._warned = set(uses)
