@@ -46,7 +46,7 @@ from quorate.node.local.up import UpSettings, run_up
     type=click.IntRange(1, 65_535),
     default=5000,
     show_default=True,
-    help="First HTTP port; ports in use are skipped.",
+    help="First HTTP port; the Raft ports begin 2600 higher. Ports in use are skipped.",
 )
 @option(
     "--data",

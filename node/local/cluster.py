@@ -26,6 +26,13 @@ from quorate.node.memory import memory_bytes_default
 
 HTTP_PORT = 5000
 RAFT_PORT = 7600
+_RAFT_PORT_MAX = 65_000  # The highest first port; it leaves room to skip ports that are in use.
+
+
+def raft_port_for(http_port: int) -> int:
+    """The first Raft port of a cluster with this first HTTP port. Both move together."""
+    distance = RAFT_PORT - HTTP_PORT
+    return http_port + distance if http_port + distance <= _RAFT_PORT_MAX else http_port - distance
 
 
 T = TypeVar("T")

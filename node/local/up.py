@@ -19,7 +19,7 @@ from pathlib import Path
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
 from quorate.gateway.client.client import Client
-from quorate.node.local.cluster import LocalCluster, LocalSettings
+from quorate.node.local.cluster import LocalCluster, LocalSettings, raft_port_for
 from quorate.node.local.demo import Demo, curl_commands
 from quorate.node.local.narration import Narrator, is_routine
 from quorate.node.local.schedules import apply_schedules
@@ -93,6 +93,7 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
                 nodes=settings.nodes,
                 workers=settings.workers,
                 http_port=settings.http_port,
+                raft_port=raft_port_for(settings.http_port),
                 modules=settings.modules,
                 lease_seconds=settings.lease_seconds,
                 memory_bytes_max=settings.memory_bytes_max,

@@ -14,7 +14,13 @@ from typing import Any
 import pytest
 
 from quorate.gateway.client.client import Client
-from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, wait_until
+from quorate.node.local.cluster import (
+    LocalCluster,
+    LocalSettings,
+    ProcessDied,
+    raft_port_for,
+    wait_until,
+)
 from tests.conftest import CommandLine
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
@@ -228,8 +234,11 @@ async def test_ctrl_c_stops_everything_and_is_a_good_end(
 ) -> None:
     options = ("--nodes", "1", "--workers", "1", "--port", str(free_port), "--json")
     with command_line.running("up", *options) as process:
-        await asyncio.to_thread(read_until, process.stdout, "ready")
+        ready = await asyncio.to_thread(read_until, process.stdout, "ready")
         children = children_of(process.pid)
+        async with Client(ready["urls"]) as client:
+            (member,) = (await client.cluster())["members"]
+        assert int(member["raft"].rpartition(":")[2]) >= raft_port_for(free_port)
 
         process.send_signal(signal.SIGINT)
 
@@ -296,6 +305,11 @@ async def test_a_child_that_dies_is_started_again_only_on_request(
         await asyncio.to_thread(read_line, process.stdout, "registered as")
 
         assert len(children_of(process.pid)) == 2
+
+
+@pytest.mark.parametrize(("http", "raft"), [(5000, 7600), (6000, 8600), (65_000, 62_400)])
+def test_the_raft_ports_move_with_the_http_ports(http: int, raft: int) -> None:
+    assert raft_port_for(http) == raft
 
 
 async def until_running(client: Client, task_id: str) -> None:
