@@ -80,11 +80,11 @@ async def _connect(
     session: aiohttp.ClientSession,
     tls: ssl.SSLContext | Literal[True],
 ) -> aiohttp.ClientWebSocketResponse:
-    headers = {
-        name: value
+    headers = [
+        (name, value)
         for name, value in request.headers.items()
         if name.lower() in {"authorization", "traceparent", "tracestate"}
-    }
+    ]
     async with upstream.lent():
         return await session.ws_connect(
             URL(upstream.url + target_of(request), encoded=True),

@@ -42,9 +42,10 @@ from quorate.gateway.resources.task_responses import (
     TaskResponse,
     shown_task,
 )
-from quorate.gateway.schema import field_types, metrics, openapi, positions, queries
+from quorate.gateway.schema import field_types, metrics, openapi, positions, queries, trace_context
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema.headers import listed
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
@@ -155,9 +156,10 @@ def _traced(handler: Handler) -> Handler:
 
 
 async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
-    with spans.commit(call.headers, call.service.node_id) as commit:
+    with spans.commit(trace_context.carrier(call.headers), call.service.node_id) as commit:
         if commit.headers:
             call.headers = headers = CIMultiDict(call.headers)
+            headers.popall("tracestate", None)  # It does not belong to the new trace.
             headers.update(commit.headers)
         reply = await handler(call)
         commit.describe(reply.value, reply.headers.get("Quorate-Applied-Index"))
@@ -215,7 +217,7 @@ async def submitted_reply(
     receipt: _Receipt = {"success": True, "task_id": task_id}
     if submitted.is_duplicate:
         receipt["duplicate"] = True
-    if MINIMAL in call.headers.get("prefer", ""):
+    if MINIMAL in listed(call.headers, "prefer"):
         headers["Preference-Applied"] = MINIMAL
     elif (view := await task_after(call, index, task_id)) is not None:
         whole: _TaskWithReceipt = {**shown_task(view), **receipt}

@@ -8,11 +8,16 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from quorate.gateway.schema.headers import listed
+
 # The first state machine version in which all nodes can split a stored trace context into
 # `traceparent` and `tracestate`.
 TRACESTATE_FROM = 3
 # The W3C standard says that at least 512 characters should be propagated (§3.3.1.5).
 _TRACESTATE_CHARACTERS_MAX = 512
+_MEMBERS_MAX = 32
+_LONG_MEMBER_CHARACTERS = 128  # Longer members are the first to be dropped.
+_MEMBER = re.compile(r"[!-<>-~]+=[ -~]+")
 _TRACEPARENT = re.compile(
     r"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}"
 )
@@ -28,14 +33,30 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     parent = headers.get("traceparent", "")
     if not _TRACEPARENT.fullmatch(parent):
         return None
-    state = headers.get("tracestate", "").strip()
-    is_valid = "=" in state and state.isascii() and state.isprintable()
-    if rules < TRACESTATE_FROM or not is_valid or len(state) > _TRACESTATE_CHARACTERS_MAX:
-        return parent
-    return f"{parent} {state}"
+    state = _state(listed(headers, "tracestate")) if rules >= TRACESTATE_FROM else ""
+    return f"{parent} {state}" if state else parent
+
+
+def carrier(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the valid part of the request's trace context, as one header of each name."""
+    stored = read(headers, TRACESTATE_FROM)
+    if stored is None:
+        return {}
+    parent, state = parts(stored)
+    return {"traceparent": parent, "tracestate": state or ""}
 
 
 def parts(stored: str) -> tuple[str, str | None]:
     """The `traceparent` and the `tracestate` of a stored trace context."""
     parent, _, state = stored.partition(" ")
     return parent, state or None
+
+
+def _state(header: str) -> str:
+    """Return the valid members of a `tracestate`, as many as fit (§3.3.1.5)."""
+    stripped = (each.strip(" \t") for each in header.split(","))
+    members = [each for each in stripped if _MEMBER.fullmatch(each)][:_MEMBERS_MAX]
+    while len(state := ",".join(members)) > _TRACESTATE_CHARACTERS_MAX:
+        long = [n for n, each in enumerate(members) if len(each) > _LONG_MEMBER_CHARACTERS]
+        del members[long[-1] if long else -1]
+    return state

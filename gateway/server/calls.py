@@ -21,6 +21,7 @@ from msgspec import Struct
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.schema.bulk import LINES, decode_bulk
 from quorate.gateway.schema.fields import Shape
+from quorate.gateway.schema.headers import HEADER_CHARACTERS_MAX, listed
 from quorate.gateway.schema.preferences import preferred_wait
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
 from quorate.gateway.schema.responses import Reply
@@ -41,7 +42,6 @@ T_co = TypeVar("T_co", covariant=True)
 CONTENT_BYTES_MAX = 2 << 20
 # Python's parser of media types takes a tenth of a second for a header of 8 KiB.
 MEDIA_CHARACTERS_MAX = 256
-HEADER_CHARACTERS_MAX = 8_190  # The limit for one line of an HTTP header.
 PARAMETERS_MAX = 1_000  # A call's query with more parameters is refused unread.
 # A batch with more tasks is parsed on the thread, however few bytes it has. If its tasks all
 # differ, parsing it would hold the event loop for more than 10 ms.
@@ -111,7 +111,7 @@ Handler = Callable[[Call], Awaitable[Reply[Any]]]
 
 def answer(handler: Handler, call: Call) -> Awaitable[Reply[Any]]:
     """Run the handler, with the time limit from the client's `Prefer: wait` if there is one."""
-    preferences = call.headers.get("prefer", "")
+    preferences = listed(call.headers, "prefer")
     seconds = preferred_wait(preferences) if "wait" in preferences.lower() else None
     return handler(call) if seconds is None else _answer_within(seconds, handler, call)
 
@@ -204,7 +204,7 @@ def _decoded(content: bytes, media: str) -> object:
 
 def header_of(request: web.Request) -> str:
     """The Accept header, or "". Several lines are joined, and cut to the length of one."""
-    return ",".join(request.headers.getall("Accept", []))[:HEADER_CHARACTERS_MAX]
+    return listed(request.headers, "Accept")
 
 
 def weight(header: str, media: str) -> float:

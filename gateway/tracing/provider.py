@@ -18,6 +18,10 @@ BATCH_MAX = 512
 WAITING_MAX = 8_192
 
 _PROTOCOLS = {"http/protobuf": "otlp_proto_http", "grpc": "otlp_proto_grpc"}
+_ADVICE = {
+    "otlp_proto_http": "install quorate[tracing]",
+    "otlp_proto_grpc": "install opentelemetry-exporter-otlp-proto-grpc, or use http/protobuf",
+}
 
 
 def create(service: str | None, instance: str | None) -> TracerProvider:
@@ -26,8 +30,7 @@ def create(service: str | None, instance: str | None) -> TracerProvider:
     *service* and *instance* identify the process. `OTEL_*` environment variables override them.
 
     Raises:
-        ImportError: an exporter is not installed.
-        ValueError: a variable has an invalid value.
+        ValueError: a variable has an invalid value, or names an exporter that is not installed.
     """
     provider = TracerProvider(resource=_resource(service, instance))
     for exporter in _exporters():
@@ -54,22 +57,34 @@ def _resource(service: str | None, instance: str | None) -> Resource:
 
 
 def _exporters() -> list[Callable[[], SpanExporter]]:
-    names = os.environ.get("OTEL_TRACES_EXPORTER", "").strip() or "otlp"
-    return [_exporter(name.strip()) for name in names.split(",")]
+    names = [name.strip() for name in _choice("OTEL_TRACES_EXPORTER").split(",") if name.strip()]
+    return [_exporter(name) for name in dict.fromkeys(names or ["otlp"]) if name != "none"]
 
 
 def _exporter(name: str) -> Callable[[], SpanExporter]:
     if name == "otlp":
-        protocol = (
-            os.environ.get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL")
-            or os.environ.get("OTEL_EXPORTER_OTLP_PROTOCOL")
-            or "http/protobuf"
-        )
-        name = _PROTOCOLS.get(protocol.strip(), protocol)
-    for found in entry_points(group="opentelemetry_traces_exporter", name=name):
-        exporter: Callable[[], SpanExporter] = found.load()
-        return exporter
-    raise ImportError(f"the exporter {name!r} is not installed")
+        name = _otlp_exporter()
+    for found in entry_points(group="opentelemetry_traces_exporter"):
+        if found.name.lower() == name:
+            exporter: Callable[[], SpanExporter] = found.load()
+            return exporter
+    advice = _ADVICE.get(name, "install its package, or correct OTEL_TRACES_EXPORTER")
+    raise ValueError(f"the exporter {name!r} is not installed; {advice}")
+
+
+def _otlp_exporter() -> str:
+    for variable in ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"):
+        protocol = _choice(variable)
+        if protocol in _PROTOCOLS:
+            return _PROTOCOLS[protocol]
+        if protocol:
+            raise ValueError(f"{variable} must be {' or '.join(_PROTOCOLS)}, not {protocol!r}")
+    return _PROTOCOLS["http/protobuf"]
+
+
+def _choice(variable: str) -> str:
+    """The value of a variable that selects from a list. OpenTelemetry ignores its letter case."""
+    return os.environ.get(variable, "").strip().lower()
 
 
 def _number(variable: str, standard: int, *, least: int = 1) -> int:

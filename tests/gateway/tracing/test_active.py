@@ -10,6 +10,7 @@ import pytest
 from quorate.gateway.tracing.active import is_configured
 
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
+PROTOCOL = "OTEL_EXPORTER_OTLP_PROTOCOL"
 
 SUBMITTING = """
 import sys
@@ -90,10 +91,25 @@ def test_the_provider_of_the_program_comes_first() -> None:
     run(PROGRAMS_PROVIDER, **ENDPOINT)
 
 
-def test_a_missing_exporter_is_only_logged() -> None:
+def test_names_of_exporters_and_protocols_may_have_any_case():
+    variables = {"OTEL_TRACES_EXPORTER": "OTLP, Console,", PROTOCOL: "HTTP/Protobuf"}
+
+    assert run(OWN_PROVIDER, **variables) == ""
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "message"),
+    [
+        ("OTEL_TRACES_EXPORTER", "pigeon", "the exporter 'pigeon' is not installed"),
+        (PROTOCOL, "grpc", "install opentelemetry-exporter-otlp-proto-grpc"),
+        (PROTOCOL, "http/json", f"{PROTOCOL} must be http/protobuf or grpc, not 'http/json'"),
+    ],
+)
+def test_a_missing_exporter_is_only_logged(variable, value, message):
     program = "from quorate.gateway.tracing.active import active; assert active() is None"
 
-    said = run(program, OTEL_TRACES_EXPORTER="carrier_pigeon")
+    said = run(program, **ENDPOINT, **{variable: value})
 
     assert said.count("\n") == 1
-    assert "the exporter 'carrier_pigeon' is not installed" in said
+    assert message in said
+    assert "quorate[tracing]" not in said

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 import aiohttp
 import pytest
+from multidict import CIMultiDict
 from opentelemetry import trace
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -147,6 +148,21 @@ async def test_other_languages_only_send_their_trace_context(
     assert traces(spans) == {TRACE}
     assert tree(spans) == {"elsewhere": ["commit", "run where", "wait where"]}
     assert {span.context.trace_state.get("vendor") for span in spans if span.context} == {"1"}
+
+
+async def test_headers_that_are_lists_may_be_repeated(quorate_cluster, recorded):
+    quorate_cluster.serve(where)
+    headers = CIMultiDict(traceparent=f"{PARENT}-01", tracestate="a=1", prefer="wait=30")
+    headers.extend(tracestate="b=2,\tc=3", prefer="return=minimal")
+
+    async with Client(quorate_cluster.url) as client, aiohttp.ClientSession() as http:
+        async with http.post(f"{quorate_cluster.url}/tasks", json=BODY, headers=headers) as answer:
+            task_id = (await answer.json())["task_id"]
+        await client.handle(task_id).result(timeout=30)
+
+    states = {span.context.trace_state.to_header() for span in recorded.get_finished_spans()}
+    assert states == {"a=1,b=2,c=3"}
+    assert answer.headers["Preference-Applied"] == "return=minimal"
 
 
 async def test_a_submission_without_a_trace_begins_one(

@@ -1,0 +1,22 @@
+"""Request headers whose value is a list, which a client may spread over several lines."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+HEADER_CHARACTERS_MAX = 8_190  # The limit for one line of an HTTP header.
+
+
+def listed(headers: Mapping[str, str], name: str) -> str:
+    """Return all lines of the header *name* as one (RFC 9110, §5.3); empty if there is none.
+
+    Members that exceed the limit for one line are left out.
+    """
+    if name not in headers or type(headers) is dict:  # A WebSocket call has no repeated names.
+        return headers.get(name, "")
+    lines: Any = headers
+    joined = ",".join(lines.getall(name))
+    if len(joined) <= HEADER_CHARACTERS_MAX:
+        return joined
+    return joined[: HEADER_CHARACTERS_MAX + 1].rpartition(",")[0]
