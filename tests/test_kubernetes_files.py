@@ -21,7 +21,8 @@ from quorate.node.testing.cluster import MemoryCluster
 
 ROOT = Path(__file__).resolve().parents[1]
 MANIFESTS = ROOT / "deploy" / "kubernetes"
-RENDERED = ("autoscaling.yaml", "network-policy.yaml", "nodes.yaml", "workers.yaml")
+CHART = ROOT / "deploy" / "helm" / "quorate"
+RENDERED = ("autoscaling.yaml", "network-policy.yaml", "nodes.yaml", "rollout.yaml", "workers.yaml")
 # The oldest version that works, and the supported ones.
 VERSIONS = ("1.30", "1.35", "1.36", "1.37")
 
@@ -66,7 +67,7 @@ def test_the_manifests_are_the_rendered_chart(tmp_path: Path) -> None:
 
 
 def test_the_chart_names_the_version_of_quorate() -> None:
-    chart = yaml.safe_load((ROOT / "deploy" / "helm" / "quorate" / "Chart.yaml").read_text())
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
     assert chart["appVersion"] == project["version"]
@@ -74,10 +75,9 @@ def test_the_chart_names_the_version_of_quorate() -> None:
 
 @pytest.mark.integration
 def test_a_chart_with_five_nodes_names_them_all() -> None:
-    chart = str(ROOT / "deploy" / "helm" / "quorate")
     options = ("--set", "nodes.replicas=5", "--set", "nodes.env.MAX_RETRIES=5")
 
-    rendered = list(yaml.safe_load_all(helm("template", "jobs", chart, *options)))
+    rendered = list(yaml.safe_load_all(helm("template", "jobs", str(CHART), *options)))
 
     [nodes] = [each for each in rendered if each["kind"] == "StatefulSet"]
     [container] = nodes["spec"]["template"]["spec"]["containers"]
@@ -85,6 +85,39 @@ def test_a_chart_with_five_nodes_names_them_all() -> None:
     members = [f"jobs-{n}=jobs-{n}.jobs-nodes:7600" for n in range(5)]
     assert variables["QUORATE_CLUSTER"] == ",".join(members)
     assert variables["MAX_RETRIES"] == "5"
+
+
+@pytest.mark.slow
+def test_numbers_and_lists_of_a_values_file_arrive_as_written(tmp_path):
+    env = {"BYTES": 1_000_000_000, "SECONDS": 0.00005, "NONE": 0, "OFF": False, "LIST": ["a", "b"]}
+    values = tmp_path / "values.yaml"
+    values.write_text(yaml.safe_dump({"nodes": {"env": env}, "workers": {"env": dict(env)}}))
+
+    rendered = helm("template", "jobs", str(CHART), "--values", str(values))
+
+    owners = [each for each in yaml.safe_load_all(rendered) if "template" in each.get("spec", ())]
+    for owner in owners:
+        [container] = owner["spec"]["template"]["spec"]["containers"]
+        if container["name"] != "rollout":
+            variables = {each["name"]: each.get("value") for each in container["env"]}
+            assert [variables[name] for name in env] == [
+                "1000000000",
+                "0.00005",
+                "0",
+                "false",
+                "a,b",
+            ]
+    assert len(owners) == 3
+
+
+def test_the_certificate_of_the_page_covers_all_addresses():
+    page = (ROOT / "docs" / "kubernetes.md").read_text()
+    table = page.partition("| name in the certificate |")[2].partition("\n\n")[0]
+    texts = "".join([page, *((MANIFESTS / file).read_text() for file in RENDERED)])
+
+    hosts = {re.sub(r"-\d", "-0", host) for host in re.findall(r"https?://([\w.-]+):5000", texts)}
+
+    assert hosts == set(re.findall(r"^\| `(.+?)`", table, re.MULTILINE))
 
 
 async def test_the_autoscaler_reads_how_many_tasks_wait(quorate_cluster: MemoryCluster) -> None:

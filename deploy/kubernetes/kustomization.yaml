@@ -5,6 +5,7 @@ kind: Kustomization
 namespace: quorate
 resources:
   - nodes.yaml
+  - rollout.yaml
   - network-policy.yaml
   - workers.yaml
   # - autoscaling.yaml # Needs KEDA. Then remove `replicas` from workers.yaml.

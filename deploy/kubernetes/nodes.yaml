@@ -1,4 +1,4 @@
-# When hosts are drained, only one node may stop at a time.
+# When hosts are drained or nodes are updated, only one node may stop at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -71,8 +71,12 @@ spec:
       app.kubernetes.io/instance: quorate
       app.kubernetes.io/component: node
   # Start all nodes at once: in a new cluster, no node is ready before all of them run.
-  # Updates still stop one node at a time.
   podManagementPolicy: Parallel
+  # quorate-rollout replaces the pods. Kubernetes' rolling update would stop a healthy node even
+  # if another one is down.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null
   # Before the next node stops, the Service needs time to notice that this one is ready again.
   minReadySeconds: 10
   template:
@@ -124,15 +128,15 @@ spec:
           env:
             - name: QUORATE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: QUORATE_CLUSTER
+            - name: "QUORATE_CLUSTER"
               value: "quorate-0=quorate-0.quorate-nodes:7600,quorate-1=quorate-1.quorate-nodes:7600,quorate-2=quorate-2.quorate-nodes:7600"
-            - name: QUORATE_DATA
+            - name: "QUORATE_DATA"
               value: "/data/node"
-            - name: QUORATE_HTTP
+            - name: "QUORATE_HTTP"
               value: "0.0.0.0:5000"
-            - name: QUORATE_RAFT_BIND
+            - name: "QUORATE_RAFT_BIND"
               value: "0.0.0.0:7600"
-            - name: QUORATE_SECRET_FILE
+            - name: "QUORATE_SECRET_FILE"
               value: "/secret/cluster"
           ports:
             - {name: http, containerPort: 5000}

@@ -43,9 +43,9 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           env:
-            - name: QUORATE_SLOTS
+            - name: "QUORATE_SLOTS"
               value: "4"
-            - name: QUORATE_URL
+            - name: "QUORATE_URL"
               value: "http://quorate-0.quorate-nodes:5000,http://quorate-1.quorate-nodes:5000,http://quorate-2.quorate-nodes:5000"
           resources:
             limits:

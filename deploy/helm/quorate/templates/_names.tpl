@@ -25,9 +25,20 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{ if .Values.httpsSecret }}https{{ else }}http{{ end }}
 {{- end }}
 
-{{/* What nodes and workers have in common: no root, no privileges, no Kubernetes API. */}}
+{{/*
+A value as the user wrote it. Helm reads every number in a values file as a float, and would print
+1000000000 as 1e+09. The items of a list are separated by commas.
+*/}}
+{{- define "quorate.text" -}}
+{{- if kindIs "float64" . }}{{ toJson . }}
+{{- else if kindIs "slice" . }}
+{{- range $i, $item := . }}{{ if $i }},{{ end }}{{ include "quorate.text" $item }}{{ end }}
+{{- else if not (kindIs "invalid" .) }}{{ . }}
+{{- end }}
+{{- end }}
+
+{{/* What all pods have in common: no root, no privileges. */}}
 {{- define "quorate.pod" -}}
-automountServiceAccountToken: false
 # Otherwise Kubernetes sets variables such as QUORATE_PORT, which Quorate reads as settings.
 enableServiceLinks: false
 securityContext:
@@ -44,4 +55,21 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The container that runs files/rollout.py: call with (list $ "run"). */}}
+{{- define "quorate.rollout" -}}
+{{- $top := index . 0 -}}
+name: rollout
+image: {{ $top.Values.image }}
+command:
+  - python
+  - -Ic
+  - |
+    {{- $top.Files.Get "files/rollout.py" | trim | nindent 4 }}
+args: [{{ index . 1 }}, {{ $top.Release.Name | quote }}]
+resources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {memory: 64Mi}
+{{ include "quorate.container" $top }}
 {{- end }}

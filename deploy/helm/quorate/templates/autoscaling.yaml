@@ -1,7 +1,7 @@
 {{- if .Values.autoscaling.enabled -}}
 {{- $name := .Release.Name -}}
 {{- $url := printf "%s://%s.%s:5000" (include "quorate.scheme" .) $name .Release.Namespace -}}
-{{- $queue := printf "%s/queues/%s" $url .Values.autoscaling.queue -}}
+{{- $queue := printf "%s/queues/%s" $url (include "quorate.text" .Values.autoscaling.queue) -}}
 # Scales the workers by the number of tasks in a queue. Needs KEDA 2.12 or newer (https://keda.sh).
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject

@@ -11,14 +11,19 @@ spec:
   selector:
     matchLabels: {{- include "quorate.labels" (list . "node") | nindent 6 }}
   # Start all nodes at once: in a new cluster, no node is ready before all of them run.
-  # Updates still stop one node at a time.
   podManagementPolicy: Parallel
+  # {{ $name }}-rollout replaces the pods. Kubernetes' rolling update would stop a healthy node even
+  # if another one is down.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null
   # Before the next node stops, the Service needs time to notice that this one is ready again.
   minReadySeconds: 10
   template:
     metadata:
       labels: {{- include "quorate.labels" (list . "node") | nindent 8 }}
     spec:
+      automountServiceAccountToken: false
       {{- include "quorate.pod" . | nindent 6 }}
       # A node needs up to 25 s to stop: 5 s in preStop, 10 s for requests in progress, and 10 s for
       # the replica.
@@ -60,8 +65,8 @@ spec:
             {{- $_ := set $settings "QUORATE_CA_FILE" "/https/ca.crt" }}
             {{- end }}
             {{- range $key, $value := merge (deepCopy .Values.nodes.env) $settings }}
-            - name: {{ $key }}
-              value: {{ $value | quote }}
+            - name: {{ $key | quote }}
+              value: {{ include "quorate.text" $value | quote }}
             {{- end }}
           ports:
             - {name: http, containerPort: 5000}
@@ -123,7 +128,7 @@ spec:
         storageClassName: {{ . }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.nodes.storage }}}
+          requests: {storage: {{ include "quorate.text" .Values.nodes.storage }}}
 ---
 # Gives each node a name, such as {{ $name }}-0.{{ $name }}-nodes, even before it is ready.
 # Nodes become ready only after they have connected to each other.
@@ -151,7 +156,7 @@ spec:
   ports:
     - {name: http, port: 5000, targetPort: http}
 ---
-# When hosts are drained, only one node may stop at a time.
+# When hosts are drained or nodes are updated, only one node may stop at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

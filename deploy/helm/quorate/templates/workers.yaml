@@ -17,6 +17,7 @@ spec:
         {{- include "quorate.labels" (list . "worker") | nindent 8 }}
         quorate-client: "true"
     spec:
+      automountServiceAccountToken: false
       {{- include "quorate.pod" . | nindent 6 }}
       # QUORATE_DRAIN_SECONDS (20) plus at least 10 s, in which the worker returns unfinished tasks.
       terminationGracePeriodSeconds: 35
@@ -35,8 +36,8 @@ spec:
             {{- $_ := set $settings "QUORATE_CA_FILE" "/https/ca.crt" }}
             {{- end }}
             {{- range $key, $value := merge (deepCopy .Values.workers.env) $settings }}
-            - name: {{ $key }}
-              value: {{ $value | quote }}
+            - name: {{ $key | quote }}
+              value: {{ include "quorate.text" $value | quote }}
             {{- end }}
           resources: {{- toYaml .Values.workers.resources | nindent 12 }}
           volumeMounts:

@@ -1,0 +1,124 @@
+"""`helm upgrade` keeps the quorum, with Kubernetes' real API server and controllers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+from pathlib import Path
+from secrets import token_hex
+
+import pytest
+import pytest_asyncio
+
+from quorate.gateway.client.client import Client
+from quorate.node.local.cluster import wait_until
+from tests.deploy.kubernetes import BROKEN_IMAGE, WAIT_SECONDS, ControlPlane, Kubelet
+from tests.upgrade.released import RELEASES
+
+pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = "deploy/helm/quorate"
+NODES = ["quorate-0", "quorate-1", "quorate-2"]
+WAIT = ("--wait", f"--timeout={WAIT_SECONDS}s")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def api(tmp_path_factory):
+    async with ControlPlane(tmp_path_factory.mktemp("kubernetes")).running() as api:
+        yield api
+
+
+@pytest.fixture
+def released_chart(tmp_path):
+    command = ["git", "-C", ROOT, "archive", RELEASES["0.2.0"].commit, CHART]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip("this clone lacks the history")
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive.stdout, check=True)
+    return tmp_path / CHART
+
+
+@contextlib.asynccontextmanager
+async def namespace(api):
+    """Prepare a namespace as docs/kubernetes.md says. Yield its kubelet, and helm for it."""
+    name = f"test-{token_hex(4)}"
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+    await api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
+    secret = {"metadata": {"name": "quorate"}, "stringData": {"cluster": token_hex(32)}}
+    await api.call("POST", f"/api/v1/namespaces/{name}/secrets", secret)
+    kubelet = Kubelet(api, name)
+
+    async def helm(action, source, *options, image=None):
+        values = [f"--set=image={image},workers.replicas=0"] if image else []
+        await api.helm(action, "quorate", source, f"--namespace={name}", *values, *options)
+
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(kubelet.run())
+        yield kubelet, helm
+        running.cancel()
+
+
+async def until(what, condition):
+    async def holds():
+        return condition()
+
+    await wait_until(holds, what=what, timeout_seconds=WAIT_SECONDS)
+
+
+def images(kubelet):
+    """The image of each node that is ready."""
+    return {
+        name: pod["spec"]["containers"][0]["image"]
+        for name, pod in kubelet.pods.items()
+        if name in NODES and pod["status"].get("message") == "Running running True"
+    }
+
+
+def waits_for(kubelet, node):
+    """Whether the rollout has given *node* a new image, and now waits for it."""
+    pod = kubelet.pods.get(node)
+    if pod is None or pod["spec"]["containers"][0]["image"] == "quorate:1":
+        return False
+    logs = [kubelet.log(name) for name in kubelet.pods if "rollout" in name]
+    line = f"waiting for {node} to be ready\n"
+    return any(log.exists() and log.read_text().endswith(line) for log in logs)
+
+
+@pytest.mark.parametrize("server_side", ["true", "false"])
+async def test_an_upgrade_from_0_2_0_waits_for_a_node_that_is_down(
+    api, released_chart, server_side
+):
+    async with namespace(api) as (kubelet, helm):
+        await helm("install", released_chart, f"--server-side={server_side}", image="quorate:1")
+        await until("three nodes", lambda: list(images(kubelet)) == NODES)
+        kubelet.down.add("quorate-0")
+        await until("two nodes", lambda: list(images(kubelet)) == NODES[1:])
+
+        await helm("upgrade", ROOT / CHART, "--reset-then-reuse-values", image="quorate:2")
+        await until("the rollout", lambda: kubelet.stopped or waits_for(kubelet, "quorate-0"))
+
+        assert kubelet.stopped == []
+        async with Client([kubelet.url(name) for name in NODES]) as client:
+            handle = await client.submit("noop", None)
+            kubelet.down.clear()
+            await until("the upgrade", lambda: images(kubelet) == dict.fromkeys(NODES, "quorate:2"))
+            assert (await client.task(handle.id))["status"] == "pending"
+        assert kubelet.stopped == [("quorate-2", NODES[:2]), ("quorate-1", NODES[::2])]
+
+        await helm("rollback", "1")
+        await until("the rollback", lambda: images(kubelet).get("quorate-2") == "quorate:1")
+
+
+async def test_a_new_cluster_starts_and_survives_a_broken_upgrade(api):
+    async with namespace(api) as (kubelet, helm):
+        await helm("install", ROOT / CHART, *WAIT, image="quorate:1")
+        assert list(images(kubelet)) == NODES
+
+        await helm("upgrade", ROOT / CHART, image=BROKEN_IMAGE)
+        await until("the rollout", lambda: waits_for(kubelet, "quorate-2"))
+        await helm("rollback", "1", *WAIT)
+
+        await until("the repair", lambda: images(kubelet) == dict.fromkeys(NODES, "quorate:1"))
+        assert kubelet.stopped == [("quorate-2", NODES[:2])]
