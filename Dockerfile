@@ -5,11 +5,17 @@ ARG BASE_IMAGE=python:3.12-slim
 FROM ${BASE_IMAGE} AS build
 RUN ["python", "-m", "venv", "/opt/quorate"]
 WORKDIR /source
-COPY pyproject.toml README.md LICENSE ./
+# Compiling the busiest modules takes some minutes. `auto` compiles them if the base image has a C
+# compiler or can install one, `1` fails otherwise, and `0` leaves them interpreted.
+ARG QUORATE_COMPILED=auto
+# A wheel in dist/ to install instead of the sources. Then nothing is compiled here.
+ARG WHEEL=
+COPY scripts/image.py scripts/image.py
+RUN ["python", "scripts/image.py", "compiler"]
 # Dependencies seldom change. They are installed first, so that a change of the source does not
 # install them again.
-COPY scripts/requirements.py scripts/requirements.py
-RUN ["/opt/quorate/bin/python", "scripts/requirements.py"]
+COPY pyproject.toml README.md LICENSE ./
+RUN ["/opt/quorate/bin/python", "scripts/image.py", "dependencies"]
 COPY hatch_build.py ./
 COPY quorate quorate
 COPY cluster cluster
@@ -17,7 +23,9 @@ COPY gateway gateway
 COPY node node
 COPY chaos chaos
 COPY former_names former_names
-RUN ["/opt/quorate/bin/python", "-m", "pip", "install", "--no-cache-dir", "--no-deps", "."]
+# dist/ may not exist. A pattern may match nothing, as long as another source exists.
+COPY LICENSE dis[t] dist/
+RUN ["/opt/quorate/bin/python", "scripts/image.py", "quorate"]
 RUN ["/opt/quorate/bin/python", "-m", "pip", "uninstall", "--yes", "setuptools", "pip"]
 
 FROM ${BASE_IMAGE}

@@ -31,7 +31,7 @@ test: $(VENV)/.for-development ## Run the tests on all processors; SLOW=1 adds t
 		--numprocesses $(PROCESSES) --maxprocesses 4 --dist worksteal $(TEST_FLAGS)
 
 integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubernetes, Django, Prometheus and others
-	@scripts/install-programs '$(VENV)'
+	@scripts/install-programs '$(VENV)' integrations
 	@$(bin)/python -m pip install --quiet --disable-pip-version-check kubernetes-validate
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
 		scripts/timed 'make integrations' \
@@ -60,7 +60,7 @@ compiled: $(VENV)/.for-development ## Compile the busiest modules; needs a C com
 	@scripts/make-venv '$(VENV)' '.[dev]' '$(PYTHON)' compiled
 
 wheel: $(VENV)/.for-use ## Build a compiled wheel in dist/, which installs without a compiler
-	@$(bin)/python -m pip wheel --quiet --no-deps --wheel-dir dist .
+	@QUORATE_COMPILED=$${QUORATE_COMPILED:-auto} $(bin)/python -m pip wheel --quiet --no-deps --wheel-dir dist .
 	@ls dist/*.whl
 
 clean: ## Remove .venv, dist and all caches

@@ -12,6 +12,8 @@ x-image: &image
     context: .
     args:
       BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim}
+      QUORATE_COMPILED: ${QUORATE_COMPILED:-auto} # With 0, the first start takes minutes less.
+      WHEEL: ${QUORATE_WHEEL:-}
   init: true
   read_only: true
   tmpfs: ["/tmp"]
@@ -40,7 +42,7 @@ x-node: &node
     interval: 5s
     timeout: 10s
     retries: 3
-    start_period: 30s
+    start_period: 300s # For slow hosts and large disks. The first success ends this period.
 
 x-node-environment: &node-environment
   QUORATE_CLUSTER: node1=node1-raft:7600,node2=node2-raft:7600,node3=node3-raft:7600
@@ -114,10 +116,8 @@ services:
     environment:
       QUORATE_URL: http://node1:5000,http://node2:5000,http://node3:5000
       QUORATE_SLOTS: ${QUORATE_SLOTS:-4}
-    depends_on:
-      node1: {condition: service_healthy}
-      node2: {condition: service_healthy}
-      node3: {condition: service_healthy}
+    # Workers wait for a quorum by themselves, so they do not need healthy nodes to start.
+    depends_on: [node1, node2, node3]
     networks: [http]
 
   prometheus:

@@ -1,8 +1,11 @@
-"""Build hook: compiles the busiest modules to C if the host has a compiler.
+"""Build hook: compiles the busiest modules to C if QUORATE_COMPILED asks for it.
 
-Without a compiler, these modules run interpreted. The compiled modules are installed in a separate
-folder, with a hash of their sources and of all sources that they import. They are used only while
-this hash matches the installed sources (`cluster/compiled.py`).
+Compiling takes minutes, so by default these modules run interpreted. With `1`, the build fails if
+they cannot be compiled. With `auto`, it leaves them interpreted in that case.
+
+The compiled modules are installed in a separate folder, with a hash of their sources and of all
+sources that they import. They are used only while this hash matches the installed sources
+(`cluster/compiled.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 ROOT = Path(__file__).resolve().parent
+COMPILED = "QUORATE_COMPILED"
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this version of mypy.
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (
@@ -80,19 +84,21 @@ class CustomBuildHook(BuildHookInterface[Any]):
 
     def dependencies(self) -> list[str]:
         # The build imports the modules, so it needs Quorate's own dependencies too.
-        return [*COMPILER, *self.metadata.core.dependencies] if self._why_not() == "" else []
+        will_compile = _wish() != "0" and not _obstacle()
+        return [*COMPILER, *self.metadata.core.dependencies] if will_compile else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        reason = self._why_not()
-        if reason:
-            self.app.display_info(f"Quorate will run interpreted: {reason}")
+        if _wish() == "0":
+            return
+        if obstacle := _obstacle():
+            self._give_up(obstacle)
             return
         try:
             self._built = Path(tempfile.mkdtemp(prefix="quorate-build-"))
             files = _compile(self._built)
             _try_out(self._built, files)
-        except (Exception, SystemExit) as error:  # noqa: BLE001 - compilation is optional.
-            self.app.display_warning(f"Quorate will run interpreted: {error}")
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - `_give_up` reports it.
+            self._give_up(str(error))
             return
         build_data["pure_python"] = False
         build_data["infer_tag"] = True
@@ -103,17 +109,30 @@ class CustomBuildHook(BuildHookInterface[Any]):
         if hasattr(self, "_built"):
             shutil.rmtree(self._built, ignore_errors=True)
 
-    def _why_not(self) -> str:
-        compiled = _compiled()
-        if os.environ.get(compiled.INTERPRETED):
-            return f"{compiled.INTERPRETED} is set"
-        if sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED"):
-            return "this Python implementation is not tested"
-        command = (sysconfig.get_config_var("CC") or "cc").split()[0]
-        if shutil.which(command) is None:
-            return f"no C compiler found ({command})"
-        header = Path(sysconfig.get_path("include"), "Python.h")
-        return "" if header.exists() else f"the Python headers are not installed ({header})"
+    def _give_up(self, reason: str) -> None:
+        # pip shows the output of a build only if the build fails.
+        if _wish() == "1":
+            sys.exit(f"{COMPILED} is 1, but Quorate cannot be compiled: {reason}")
+        self.app.display_warning(f"Quorate will run interpreted: {reason}")
+
+
+def _wish() -> str:
+    """Whether to compile: `0`, `1` or `auto`."""
+    wish = os.environ.get(COMPILED) or "0"
+    if wish not in {"0", "1", "auto"}:
+        sys.exit(f"{COMPILED} must be 0, 1 or auto, not {wish!r}")
+    return "0" if os.environ.get(_compiled().INTERPRETED) else wish
+
+
+def _obstacle() -> str:
+    """Why this host cannot compile; empty if it can."""
+    if sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return "this Python implementation is not tested"
+    command = (os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc").split()[0]
+    if shutil.which(command) is None:
+        return f"no C compiler found ({command})"
+    header = Path(sysconfig.get_path("include"), "Python.h")
+    return "" if header.exists() else f"the Python headers are not installed ({header})"
 
 
 def _compile(scratch: Path) -> dict[str, str]:

@@ -65,6 +65,15 @@ class Finder:
         """Whether this process uses compiled modules."""
         return not self._is_forgone and self._is_current
 
+    def advice(self) -> str | None:
+        """How to get the compiled form; None if this process uses it or has chosen the sources."""
+        if self._is_forgone or os.environ.get(INTERPRETED) or self._is_current:
+            return None
+        return (
+            "install a compiled wheel (`make wheel`), reinstall with QUORATE_COMPILED=1, or run"
+            " `make compiled` in a clone; see docs/install.md"
+        )
+
     def forgo(self) -> None:
         """Use the Python sources, because compiled modules cannot be patched at run time.
 
@@ -94,6 +103,7 @@ class Finder:
 _finder = Finder(Path(__file__).parents[1])
 is_available = _finder.is_available
 is_compiled = _finder.is_compiled
+advice = _finder.advice
 forgo = _finder.forgo
 
 

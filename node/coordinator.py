@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quorate.cluster.compiled import is_compiled
+from quorate.cluster import compiled
 from quorate.cluster.errors import NotCaughtUp, NotCommitted, QuorateError, StorageDamaged
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
@@ -94,7 +94,7 @@ async def _run(settings: NodeSettings) -> int:
         announce(listening=str(settings.http))
         _log.info("serving HTTP at %s and Raft at %s", settings.replica.http, _own_raft(settings))
         _warn(settings)
-        _log.debug("this node runs %s", "compiled" if is_compiled() else "interpreted")
+        _log_form()
         comparing = asyncio.create_task(_compare_members(replica, settings.replica.members))
         try:
             failure = await unless_set(asked_to_stop, replica.wait_failed())
@@ -107,6 +107,13 @@ async def _run(settings: NodeSettings) -> int:
         _log.info("stopped")
         return 0
     return 1
+
+
+def _log_form() -> None:
+    if advice := compiled.advice():
+        _log.info("this node runs interpreted, which needs more CPU. To compile it, %s", advice)
+    else:
+        _log.debug("this node runs %s", "compiled" if compiled.is_compiled() else "interpreted")
 
 
 def _warn(settings: NodeSettings) -> None:

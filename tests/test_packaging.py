@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -11,8 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-
-from quorate.cluster import compiled
 
 pytestmark = pytest.mark.slow
 
@@ -31,20 +30,69 @@ def project() -> dict[str, Any]:
     return table
 
 
-@pytest.fixture(scope="module")
-def wheel_names(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """Build the wheel as a user's pip does, and list its files."""
-    folder = tmp_path_factory.mktemp("wheel")
-    pip = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps"]
-    subprocess.run(
+def build(folder, **variables):
+    """Build a wheel in *folder* as a user's pip does."""
+    pip = [sys.executable, "-m", "pip", "wheel", "--verbose", "--no-deps"]
+    kept = {name: text for name, text in os.environ.items() if not name.startswith("QUORATE_")}
+    return subprocess.run(
         [*pip, "--wheel-dir", str(folder), str(ROOT)],
-        env={**os.environ, compiled.INTERPRETED: "1"},
-        check=True,
+        env=kept | variables,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
         timeout=300,
     )
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    """The wheel that pip builds by default, and pip's output."""
+    folder = tmp_path_factory.mktemp("wheel")
+    done = build(folder)
+    assert done.returncode == 0, done.stdout
     (wheel,) = folder.glob("quorate-*.whl")
-    with zipfile.ZipFile(wheel) as archive:
+    return wheel, done.stdout
+
+
+@pytest.fixture(scope="module")
+def wheel_names(built):
+    with zipfile.ZipFile(built[0]) as archive:
         return archive.namelist()
+
+
+def test_by_default_pip_neither_compiles_nor_installs_the_compiler(built):
+    wheel, output = built
+
+    assert wheel.name.endswith("-py3-none-any.whl")
+    assert "Collecting hatchling" in output
+    assert "Collecting mypy" not in output
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("wish", "message", "wheels"),
+    [
+        ("1", "Quorate cannot be compiled: no C compiler found (absent-cc)", 0),
+        ("auto", "Quorate will run interpreted: no C compiler found (absent-cc)", 1),
+        ("fast", "QUORATE_COMPILED must be 0, 1 or auto, not 'fast'", 0),
+    ],
+)
+def test_a_build_that_cannot_compile_says_why(tmp_path, wish, message, wheels):
+    done = build(tmp_path, QUORATE_COMPILED=wish, CC="absent-cc")
+
+    assert message in done.stdout
+    assert len(list(tmp_path.glob("*.whl"))) == wheels
+
+
+@pytest.mark.integration
+def test_the_release_workflow_passes_its_linter():
+    if shutil.which("actionlint") is None:
+        pytest.skip("actionlint is not installed")
+
+    done = subprocess.run(["actionlint"], cwd=ROOT, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_the_wheel_has_no_package_but_quorate(

@@ -17,8 +17,8 @@ from quorate.chaos.lab.setting import USUAL, Setting
 from quorate.chaos.targets.target import Unsupported
 from quorate.cluster.settings import ELECTION_SECONDS
 
-ROOT = Path(__file__).resolve().parents[2]
-FILE = ROOT / "docker-compose.yml"
+SOURCES = Path(__file__).resolve().parents[2]  # Not a clone if Quorate came from a wheel.
+FILE = "docker-compose.yml"
 NODES_MAX = 3  # The number of nodes in docker-compose.yml.
 RAFT_PORT, HTTP_PORT = 7600, 5000  # The ports inside every container.
 UP_SECONDS = 300.0
@@ -71,13 +71,31 @@ class Compose:
         self._overrides.unlink(missing_ok=True)
 
     async def _run(self, *arguments: str) -> None:
-        files = ("--file", str(FILE), "--file", str(self._overrides))
-        named = ("--project-directory", str(ROOT), "--project-name", self._plan.project)
+        clone = find_clone()
+        files = ("--file", str(clone / FILE), "--file", str(self._overrides))
+        named = ("--project-directory", str(clone), "--project-name", self._plan.project)
         status, said = await _say(
             [*self._command, *files, *named, *arguments], environment(self._plan)
         )
         if status:
             raise Unsupported(f"compose {' '.join(arguments)} failed: {said}")
+
+
+def find_clone(sources: Path = SOURCES) -> Path:
+    """Return the clone that Quorate runs from, or else the one with the working directory.
+
+    Raises:
+        Unsupported: there is neither.
+    """
+    here = Path.cwd()
+    for folder in (sources, here, *here.parents):
+        # Other projects have a Compose file too.
+        if (folder / FILE).is_file() and (folder / "chaos/targets/compose.py").is_file():
+            return folder
+    raise Unsupported(
+        f"--target docker needs a clone of Quorate's repository, and {here} is not in one;"
+        " --target local needs none"
+    )
 
 
 def overrides(plan: Plan) -> dict[str, Any]:
@@ -135,11 +153,6 @@ def environment(plan: Plan) -> dict[str, str]:
 
 
 async def _find_command() -> Sequence[str]:
-    if not FILE.is_file():
-        raise Unsupported(
-            f"{FILE} does not exist: --target docker needs a checkout of the project;"
-            " --target local does not"
-        )
     for command in COMMANDS:
         try:
             status, _said = await _say([*command, "version"], dict(os.environ))

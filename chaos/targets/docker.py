@@ -103,7 +103,7 @@ class DockerTarget(Impairing):
         setting = self._setting
         self._engine = await asyncio.to_thread(Engine.connect)
         self._links = NetworkLinks(self._engine, self._network, self._containers, self.nodes)
-        image = await asyncio.to_thread(self._engine.image_of, compose.ROOT)
+        image = await asyncio.to_thread(self._engine.image_of, compose.find_clone())
         ports = list(itertools.islice(free_ports(HOST, self._http_port), setting.nodes))
         self._urls = {
             node: f"http://{HOST}:{port}" for node, port in zip(self._urls, ports, strict=True)

@@ -261,7 +261,8 @@ class Engine:
                 tag=tag,
                 rm=True,
                 labels={SOURCES: digest},
-                buildargs={"BASE_IMAGE": self._base_image(sources)},
+                # Compiling takes minutes, and bugs can be planted only in the sources.
+                buildargs={"BASE_IMAGE": self._base_image(sources), "QUORATE_COMPILED": "0"},
             )
         except docker.errors.BuildError as error:
             said = [line["stream"] for line in error.build_log if "stream" in line]

@@ -64,6 +64,22 @@ def test_a_variable_selects_the_sources(
     assert finder.find_spec("quorate.machine") is None
 
 
+def test_a_process_without_compiled_modules_gets_advice(finder, tmp_path):
+    (tmp_path / "quorate_library_here.py").unlink()
+
+    assert "QUORATE_COMPILED=1" in finder.advice()
+
+
+def test_a_compiled_process_gets_no_advice(finder):
+    assert finder.advice() is None
+
+
+def test_a_process_that_chose_the_sources_gets_no_advice(finder, monkeypatch):
+    monkeypatch.setenv(compiled.INTERPRETED, "1")
+
+    assert finder.advice() is None
+
+
 def test_a_process_can_select_the_sources(finder: compiled.Finder) -> None:
     finder.forgo()
 

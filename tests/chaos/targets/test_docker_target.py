@@ -61,6 +61,26 @@ async def test_a_compose_that_fails_is_quoted(
         await compose.Compose(PLAN, tmp_path / "overrides.json").up("node1")
 
 
+def test_an_installed_wheel_uses_the_clone_of_the_working_directory(monkeypatch, tmp_path):
+    clone = Path(__file__).resolve().parents[3]
+    monkeypatch.chdir(clone / "docs")
+
+    assert compose.find_clone(sources=tmp_path) == clone
+
+
+def test_another_project_with_a_compose_file_is_no_clone(monkeypatch, tmp_path):
+    (tmp_path / "docker-compose.yml").touch()
+    monkeypatch.chdir(tmp_path)
+
+    with pytest.raises(Unsupported, match="needs a clone of Quorate's repository"):
+        compose.find_clone(sources=tmp_path)
+
+
+def test_no_container_waits_for_another_to_be_healthy():
+    """Compose would give up on a slow host, and start no worker while one node is down."""
+    assert "service_healthy" not in (compose.find_clone() / compose.FILE).read_text()
+
+
 def test_more_nodes_than_the_file_has_are_refused() -> None:
     with pytest.raises(Unsupported, match="has 3 nodes, but the experiment needs 5"):
         make(nodes=5)
