@@ -11,7 +11,6 @@ from collections.abc import Sequence
 
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Entry, Evidence, Sight
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
-from quorate.chaos.lab.history import FOREVER
 
 # A node shows a new term at once, but the term may take this long to reach the node's disk.
 STORE_SECONDS = 2.0
@@ -63,30 +62,29 @@ def raft(evidence: Evidence) -> Verdict:
 
 
 def _forgotten(evidence: Evidence, earlier: Sequence[Sight], after: Sight) -> Sight | None:
-    """Return an *earlier* observation of a term that the node must still know at *after*, if any.
+    """Return an *earlier* observation of a term that the node must still know at *after*."""
+    higher = (each for each in reversed(earlier) if each.term > after.term)
+    return next((each for each in higher if _stays_stored(evidence, each, after)), None)
 
-    A node that is killed may lose a term that it was still writing. It has not acted in such a
-    term, because it sends no message until the term is on disk. So a leader's term is stored,
-    unless it is the only member, which wins its election without a message.
+
+def _stays_stored(evidence: Evidence, before: Sight, after: Sight) -> bool:
+    """Whether the term that the node showed *before* must be on its disk at *after*.
+
+    A node that is killed may lose a term that it was still writing, also several times in a row. It
+    has not acted in such a term, because it sends no message until the term is on disk. So a
+    leader's term is stored, unless it is the only member, which wins without a message.
     """
-    last = earlier[-1]
-    if _has_begun_anew(evidence, last, after):
-        return None
-    kills = [
-        fault.injected
-        for fault in evidence.faults
-        if fault.target in (after.node, EVERYONE)
+    if _has_begun_anew(evidence, before, after):
+        return False
+    if before.role == "leader" and not before.is_only_member:
+        return True
+    return not any(
+        fault.target in (after.node, EVERYONE)
         and (ENDED in fault.bites or REPLACED in fault.bites)
         and fault.injected <= after.at
-        and last.at <= fault.healed
-    ]
-    stored_until = min(kills, default=FOREVER) - STORE_SECONDS
-    stored = (
-        each
-        for each in reversed(earlier)
-        if each.at <= stored_until or (each.role == "leader" and not each.is_only_member)
+        and fault.injected - STORE_SECONDS < before.at <= fault.healed
+        for fault in evidence.faults
     )
-    return next((each for each in stored if each.term > after.term), None)
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:

@@ -33,13 +33,15 @@ class Observer:
         if node.replica is None:
             return
         engine = node.replica.engine
-        # The checkers assume that a follower stores its term soon. That can take two writes.
-        if not engine.is_leader and 2 * node.host.disk.sync_seconds[1] >= STORE_SECONDS:
+        is_only_member = len(engine.configuration.members) == 1
+        is_elected = engine.is_leader and not is_only_member
+        # The checkers assume that any other node stores its term soon. That can take two writes.
+        if not is_elected and 2 * node.host.disk.sync_seconds[1] >= STORE_SECONDS:
             return
         role = "leader" if engine.is_leader else "follower"
         shown = engine.term, engine.commit_index, applied_index, state_hash.hex()
         sight = Sight(self._world.now, node.name, role, *shown)
-        self.sights.append(sight._replace(is_only_member=len(engine.configuration.members) == 1))
+        self.sights.append(sight._replace(is_only_member=is_only_member))
 
     def applied(self, node: SimulatedNode, entry: Entry, state_hash: bytes) -> None:
         """*node* applied *entry*."""

@@ -338,6 +338,22 @@ def test_the_only_member_may_lead_a_term_that_it_had_no_time_to_store() -> None:
     assert KNOWN["raft"].check(evidence).status is Status.HELD
 
 
+def test_a_node_may_be_killed_again_and_again_before_it_stores_a_term() -> None:
+    sights = _terms((10.0, 5), (15.0, 5), (20.0, 4))
+
+    evidence = Evidence(sights=sights, faults=[_kill(10.1), _kill(15.1)])
+
+    assert KNOWN["raft"].check(evidence).status is Status.HELD
+
+
+def test_a_term_that_was_stored_on_a_replaced_disk_may_be_lost_again() -> None:
+    sights = _terms((1.0, 5), (15.0, 5), (20.0, 0))
+
+    evidence = Evidence(sights=sights, faults=[_kill(15.1)], begun_anew=[("node1", 10.0)])
+
+    assert KNOWN["raft"].check(evidence).status is Status.HELD
+
+
 def _terms(*seen: tuple[float, int]) -> list[Sight]:
     return [Sight(at, "node1", "follower", term, 0, 0, "") for at, term in seen]
 
