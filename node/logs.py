@@ -1,8 +1,8 @@
 """Logging to standard error, one line per record.
 
-`QUORATE_LOG=json` makes every line a JSON object. Line breaks inside a message or traceback are
-written as `\\n`, so that a line is always one whole record. If a task or request is traced, its log
-lines end with the trace ids.
+`QUORATE_LOG=json` makes every line a JSON object. Except on a terminal, line breaks in a message
+or traceback are written as `\\n`, so that a line is always one whole record. The lines of a run end
+with the task's fields, and those of a traced task or request with the trace ids.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ import logging
 import math
 import os
 import re
+import reprlib
 import sys
 import time
 from datetime import UTC, datetime
+from functools import partial
+from typing import Any
 
 from quorate.gateway.tracing.active import current_ids
 from quorate.node.terminal import escaped
@@ -24,6 +27,10 @@ from quorate.node.terminal import escaped
 _PLACES = re.compile(r"\S*:\d+\S*|\d+")
 
 LEVELS = ("debug", "info", "warning", "error")
+TASK_FIELDS = ("task_id", "task_type", "attempt")  # The attributes of a record of a run.
+# All other attributes of a record come from `extra=`.
+_STANDARD = frozenset({*vars(logging.makeLogRecord({})), "asctime", "message", *TASK_FIELDS})
+_basic_config = logging.basicConfig
 
 
 class LineFormatter(logging.Formatter):
@@ -38,50 +45,98 @@ class LineFormatter(logging.Formatter):
             f"{_timestamp(record)} {record.levelname} {self.process_name} {record.name}"
             f" {record.getMessage()}"
         )
-        if ids := current_ids():
-            line += " trace_id={} span_id={}".format(*ids)
-        if record.exc_info:
-            line += f"\n{self.formatException(record.exc_info)}"
+        line += "".join(f" {name}={value}" for name, value in _ids_of(record).items())
+        if traceback := _traceback(self, record):
+            line += f"\n{traceback}"
         return escaped(line).replace("\n", "\\n")
 
 
+class TerminalFormatter(logging.Formatter):
+    """Formats records for people, like `12:00:00.123 INFO [greet 019c…a1 #1] completed in 2 ms`."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        message, ids = record.getMessage(), _ids_of(record)
+        line = f"{self.formatTime(record, '%H:%M:%S')}.{int(record.msecs):03} {record.levelname}"
+        if ids.keys() >= set(TASK_FIELDS):
+            task_id, type_, attempt = map(ids.pop, TASK_FIELDS)
+            line += f" [{type_} {task_id} #{attempt}]"
+            for repeated in (f"task {task_id} of type {type_} ", f"task {task_id}: "):
+                message = message.removeprefix(repeated)
+        if not record.name.startswith("quorate."):
+            line += f" {record.name}:"
+        line += f" {message}" + "".join(f" {name}={value}" for name, value in ids.items())
+        line = line.replace("\n", "\n    ")  # No line of a message may look like another record.
+        if traceback := _traceback(self, record):
+            line += f"\n{traceback}"
+        return escaped(line)
+
+
 class JsonFormatter(logging.Formatter):
-    """One JSON object per record, with the traceback in its own field."""
+    """One JSON object per record, with fields for the task, the traceback and all of `extra=`."""
 
     def __init__(self, process_name: str) -> None:
         super().__init__()
         self.process_name = process_name
 
     def format(self, record: logging.LogRecord) -> str:
-        row = {
+        row: dict[str, object] = {
             "time": _timestamp(record),
             "level": record.levelname.lower(),
             "process": self.process_name,
             "logger": record.name,
             "message": record.getMessage(),
         }
-        if ids := current_ids():
-            row["trace_id"], row["span_id"] = ids
-        if record.exc_info:
-            row["traceback"] = self.formatException(record.exc_info)
+        row |= {name: _for_json(value) for name, value in _ids_of(record).items()}
+        if traceback := _traceback(self, record):
+            row["traceback"] = traceback
+        for key, value in vars(record).items():
+            name = str(key)
+            if name not in _STANDARD and not name.startswith("_"):
+                row[f"extra_{name}" if name in row else name] = _for_json(value)
         return escaped(json.dumps(row, ensure_ascii=False))
 
 
 def configure_logging(process_name: str, *, level: str = "info") -> None:
-    """Send every log record of this process to standard error, one line each.
+    """Send every log record of this process to standard error, unless a module says otherwise.
 
     Lines that the process prints also appear at once, even if the output is not a terminal.
     """
     # A program may have replaced `stdout` with another kind of object.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
-    wants_json = os.environ.get("QUORATE_LOG", "").lower() == "json"
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(JsonFormatter(process_name) if wants_json else LineFormatter(process_name))
-    logging.basicConfig(handlers=[handler], level=level.upper(), force=True)
+    if _wants_json():
+        handler.setFormatter(JsonFormatter(process_name))
+    elif is_on_terminal():
+        handler.setFormatter(TerminalFormatter())
+    else:
+        handler.setFormatter(LineFormatter(process_name))
+    handler.addFilter(partial(_is_not_printed, handler))
+    _basic_config(handlers=[handler], level=level.upper(), force=True)
+    # Python's function does nothing once the root logger has a handler, such as this one.
+    logging.basicConfig = partial(_configure_for_program, handler)
     # Turn off the access log, because a line per request would drown out all other messages. The
     # gateway's metrics cover requests instead.
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
+
+
+def is_on_terminal() -> bool:
+    """Whether the log is text and goes to a terminal."""
+    try:
+        return not _wants_json() and os.isatty(sys.stderr.fileno())
+    except (AttributeError, OSError, ValueError):  # The stream is missing, closed, or not a file.
+        return False
+
+
+def may_block(logger: logging.Logger | None) -> bool:
+    """Whether the logger's records reach a handler that is not Quorate's and is no stream."""
+    while logger is not None:
+        for each in logger.handlers:
+            is_ours = type(each).__module__.startswith("quorate.")
+            if not is_ours and not isinstance(each, logging.StreamHandler | logging.NullHandler):
+                return True
+        logger = logger.parent if logger.propagate else None
+    return False
 
 
 def enable_loggers() -> None:
@@ -112,3 +167,65 @@ class Rarely:
 def _timestamp(record: logging.LogRecord) -> str:
     moment = datetime.fromtimestamp(record.created, tz=UTC)
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _wants_json() -> bool:
+    return os.environ.get("QUORATE_LOG", "").lower() == "json"
+
+
+def _configure_for_program(ours: logging.Handler, **options: Any) -> None:
+    """`logging.basicConfig` for the user's modules.
+
+    Quorate's lines stay if the call only sets the level, or only a format while JSON is asked for.
+    """
+    has_place = any(options.get(name) is not None for name in ("filename", "stream", "handlers"))
+    has_format = "format" in options and not _wants_json()
+    if ours in logging.root.handlers and not (has_place or has_format):
+        if options.get("level") is not None:
+            logging.root.setLevel(options["level"])
+        return
+    is_first = ours in logging.root.handlers
+    logging.root.removeHandler(ours)
+    # Handlers that were only added, such as that of a log service, do not prevent the first call.
+    added = list(logging.root.handlers) if is_first and not options.get("force") else []
+    for each in added:
+        logging.root.removeHandler(each)
+    _basic_config(**options)
+    for each in added:
+        logging.root.addHandler(each)
+
+
+def _is_not_printed(ours: logging.Handler, record: logging.LogRecord) -> bool:
+    """Whether no other handler of the root logger prints *record* on the console."""
+    return not any(
+        each is not ours and record.levelno >= each.level and _is_console(each)
+        for each in logging.root.handlers
+    )
+
+
+def _is_console(handler: logging.Handler) -> bool:
+    if isinstance(handler, logging.StreamHandler):
+        return handler.stream in (sys.stdout, sys.stderr)
+    return type(handler).__name__ == "RichHandler"
+
+
+def _ids_of(record: logging.LogRecord) -> dict[str, object]:
+    """The fields that say which task and trace the record belongs to."""
+    found = {name: getattr(record, name, None) for name in TASK_FIELDS}
+    if ids := current_ids():
+        found["trace_id"], found["span_id"] = ids
+    return {name: value for name, value in found.items() if value is not None}
+
+
+def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:
+    """The exception, whose text may come with the record, and the stack of `stack_info=True`."""
+    raised = record.exc_text or (record.exc_info and formatter.formatException(record.exc_info))
+    return "\n".join(filter(None, (raised, record.stack_info)))
+
+
+def _for_json(value: object) -> object:
+    """Return *value* in a form that JSON has. What has none becomes text."""
+    try:
+        return json.loads(json.dumps(value, default=str, allow_nan=False))
+    except Exception:  # noqa: BLE001 - The user's class may raise any error.
+        return reprlib.repr(value)

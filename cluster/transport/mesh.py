@@ -147,9 +147,6 @@ class Mesh:
 
         Of two connections to the same process, keep the one that the node with the lower id opened.
         A second process with the same id is rejected while the first one is alive.
-
-        Raises:
-            WireError: the node with the higher id dialled, and there is a connection already.
         """
         assert connection.greeting is not None
         peer = connection.greeting.node_id
@@ -162,7 +159,10 @@ class Mesh:
             self._resolve_conflict(older, connection)
             return False
         if connection.is_dialled is not (self._greeting.node_id < peer):
-            raise WireError(f"there is a connection to {peer} already")
+            # This is usual when two nodes start together, because both may dial.
+            logger.debug("closing a second connection to %s", peer)
+            connection.abort()
+            return False
         return True
 
     def _resolve_conflict(self, older: PeerConnection, connection: PeerConnection) -> None:

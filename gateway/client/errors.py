@@ -131,6 +131,8 @@ class NoResult(QuorateError):
         self.task = task
         self.error = task["error"]
         because = "" if self.error is None else f": {self.error}"
+        if self.error == "timeout" and task.get("timeout") is not None:
+            because += f", because a run took longer than {task['timeout']:g} s"
         super().__init__(f"task {task['id']} of type {task['type']!r} {task['status']}{because}")
 
 

@@ -6,6 +6,7 @@ import gc
 import os
 import sys
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 import click
@@ -24,7 +25,13 @@ from quorate.node.commands.options import (
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import run
 from quorate.node.worker.handlers import Surroundings, load_handlers, surroundings_in
-from quorate.node.worker.process_exit import ProcessExit
+from quorate.node.worker.process_exit import (
+    ProcessExit,
+    cancel_limit,
+    exit_now,
+    limit_wait_for_threads,
+)
+from quorate.node.worker.run_logs import log_thread, mark_records
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings, default_name
 
@@ -114,10 +121,12 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, log_level: str, **opt
     """
     settings = settings_of(**options)
     configure_logging(settings.name, level=log_level)
+    mark_records(also_outside_runs=True)
     process_exit = ProcessExit()
     handlers = load_handlers(modules or (BUILT_IN,))
     surroundings = surroundings_in(modules, handlers.values())
     if wants_check:
+        limit_wait_for_threads(partial(exit_now, 0))
         return 0
     process_exit.status = serve(handlers.values(), settings, surroundings)
     return process_exit.status
@@ -154,14 +163,26 @@ def serve(
     gc.freeze()  # Exclude the imported objects, which are never freed, from garbage collection.
     resources, middleware = surroundings or ((), ())
     task_worker = TaskWorker(handlers, settings, resources=resources, middleware=middleware)
-    status = run(task_worker.run_until_signal())
+    mark_records(also_outside_runs=True)
+    status = run(_work(task_worker))
     if task_worker.wants_restart:
         _restart()
     return status
 
 
+async def _work(task_worker: TaskWorker) -> int:
+    status = 1
+    try:
+        with log_thread():
+            status = await task_worker.run_until_signal()
+        return status
+    finally:
+        limit_wait_for_threads(_restart if task_worker.wants_restart else partial(exit_now, status))
+
+
 def _restart() -> None:
     """Restart this command with `exec`, which also ends all handler threads."""
+    cancel_limit()  # A timer would survive `exec`.
     finish()
     sys.stdout.flush()
     sys.stderr.flush()

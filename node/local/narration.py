@@ -18,6 +18,8 @@ from quorate.node.terminal import echo, escaped, json_line
 # Matches a log line in the format of `node.logs`. A terminal shows only the message, coloured by
 # level.
 _LOG_LINE = re.compile(r"^\S+Z (?P<level>[A-Z]+) \S+ \S+ (?P<message>.*)$")
+# Matches the fields of a run, which follow the message.
+_TASK_FIELDS = re.compile(r" task_id=(?P<id>.+?) task_type=.+? attempt=\d+")
 _BREAK = r"\n"  # How `node.logs` writes a line break.
 _STYLES = {"WARNING": "yellow", "ERROR": "bold red", "CRITICAL": "bold red"}
 _COLOURS = ("cyan", "green", "magenta", "blue", "yellow", "bright_cyan", "bright_green")
@@ -27,6 +29,14 @@ def is_routine(line: str) -> bool:
     """Whether a line of a child's log has level DEBUG or INFO."""
     found = _LOG_LINE.match(line)
     return found is not None and found["level"] in {"DEBUG", "INFO"}
+
+
+def _without_repeated_task(message: str) -> str:
+    """Remove the task's fields if the message begins with the task's id anyway."""
+    found = _TASK_FIELDS.search(message)
+    if found is None or not message.startswith(f"task {found['id']}"):
+        return message
+    return message[: found.start()] + message[found.end() :]
 
 
 def _without_traceback(message: str) -> str:
@@ -78,7 +88,7 @@ class HumanNarrator:
         """Print the process's name and the line, without time, logger and traceback."""
         colour = self._colours.setdefault(process, _COLOURS[len(self._colours) % len(_COLOURS)])
         found = _LOG_LINE.match(line)
-        message = _without_traceback(found["message"]) if found else line
+        message = _without_traceback(_without_repeated_task(found["message"])) if found else line
         style = _STYLES.get(found["level"], "dim") if found else "dim"
         self._print((f"  {process:<8} ", colour), (message, style))
 

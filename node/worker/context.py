@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypeVar
 
+from quorate.gateway.client.current_run import log_fields
 from quorate.node.worker.resources import Resource
 
 T = TypeVar("T")
@@ -69,6 +70,8 @@ class TaskLog(logging.LoggerAdapter[logging.Logger]):
         self, msg: Any, kwargs: MutableMapping[str, Any]
     ) -> tuple[Any, MutableMapping[str, Any]]:
         task_id = self.extra["task_id"] if self.extra else ""
+        # The caller may be a thread of the handler's own, which lacks the run's context variables.
+        kwargs["extra"] = {**(self.extra or {}), **(kwargs.get("extra") or {})}
         return f"task {task_id}: {msg}", kwargs
 
 
@@ -149,7 +152,7 @@ class Context:
     @property
     def log(self) -> TaskLog:
         """A logger that adds the task's id to each message."""
-        return TaskLog(log, {"task_id": self.task_id})
+        return TaskLog(log, log_fields(self))
 
     def get(self, resource: Resource[T]) -> T:
         """Return the value of a `@resource`. In a handler's process, the first call opens it.

@@ -30,6 +30,7 @@ from quorate.node.worker.outcomes import (
 )
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.resources import Resource
+from quorate.node.worker.run_logs import log_with_traceback
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
@@ -222,7 +223,7 @@ class HandlerRun:
         elif failed.exception is None:
             log.error("%s: %s", raised, failed.error)
         elif isinstance(error.__cause__, RaisedInProcess):
-            log.error("%s\n%s", raised, error.__cause__)
+            log_with_traceback(log, raised, error.__cause__)
         else:
             log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
 

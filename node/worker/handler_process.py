@@ -39,6 +39,7 @@ from quorate.node.worker.outcomes import (
 )
 from quorate.node.worker.process_pool import ProcessSetup
 from quorate.node.worker.resources import Resource
+from quorate.node.worker.run_logs import mark_records
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
 
@@ -56,6 +57,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
     hold_on_to_parent()
     adopt_parent_cluster()
     configure_logging(f"{process_name}/{os.getpid()}", level=level)
+    mark_records(also_outside_runs=True)
     with socket.socket(fileno=descriptor) as connection:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)

@@ -222,13 +222,17 @@ class HeldLeases:
                 stopped.append(token)
         return tuple(stopped)
 
+    def seconds_run(self, token: int) -> float:
+        """How long ago the handler of this lease started."""
+        return self._clock() - self._by_token[token].since
+
     def stop_reason(self, token: int) -> StopReason:
         """Why the run of this lease is stopped. The cluster does not say why a lease is lost."""
         held = self._by_token[token]
         if held.hold is not LOST:
             return "cancelled"
         timeout = held.lease.get("timeout")
-        if timeout is not None and self._clock() - held.since > timeout - DELIVERY_SECONDS:
+        if timeout is not None and self.seconds_run(token) > timeout - DELIVERY_SECONDS:
             return "timeout"
         return "lease lost"
 

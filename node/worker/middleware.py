@@ -108,6 +108,6 @@ class _Around:
             raise
         finally:
             if error is not None:  # Leave the middleware's frames out of the handler's traceback.
-                error.__traceback__ = frames
+                error.with_traceback(frames)
         self._generator.close()
         raise RuntimeError(f"the middleware {self._name} must yield only once")

@@ -131,7 +131,9 @@ def _is_interruption(error: BaseException | None) -> bool:
 
     A service manager may send the signal to all processes of the worker's service.
     """
-    while error is not None:
+    seen = set()  # An exception may be its own cause.
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
         match error:
             case ProcessFailedError():
                 return error.interrupted

@@ -25,6 +25,7 @@ from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.child_process import announce
+from quorate.node.logs import is_on_terminal
 from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
 from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
@@ -38,6 +39,7 @@ from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.open_resources import Resources, WorkerResources
 from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.process_pool import Processes, ProcessSetup
+from quorate.node.worker.run_logs import log_end, mark_records
 from quorate.node.worker.session import Session
 from quorate.node.worker.tasks import Handler, options_of, queues_of
 from quorate.node.worker.traces import traced
@@ -169,6 +171,8 @@ class TaskWorker:
             ResourceFailed: a resource could not be opened, or failed later.
         """
         self._loop = asyncio.get_running_loop()
+        mark_records()
+        self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
         self._process_middleware = (traced, Waiting(self._settings.slots).watch)
         self._middleware = (*self._process_middleware, *self._own_middleware)
@@ -315,7 +319,9 @@ class TaskWorker:
 
     def on_outcome(self, token: int, outcome: Outcome) -> None:
         """A task has finished running."""
-        self._runs.pop(token, None)
+        run = self._runs.pop(token, None)
+        if run is not None and log.isEnabledFor(self._end_level):
+            log_end(self._end_level, run.context, outcome, self._session.leases.seconds_run(token))
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
             self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:

@@ -55,3 +55,49 @@ def test_a_connection_whose_dial_is_cancelled_when_it_is_made_counts_as_closed()
             listener.close()
 
     runtime.run(dial())
+
+
+class Links:
+    """A receiver that only notices the first connection."""
+
+    def __init__(self):
+        self.is_up = asyncio.Event()
+
+    def peer_connected(self, _connection):
+        self.is_up.set()
+
+    def peer_disconnected(self, _connection):
+        pass
+
+
+async def test_two_nodes_that_dial_each_other_keep_one_connection_and_do_not_warn(caplog):
+    caplog.set_level("WARNING")
+    meshes = {
+        name: Mesh(
+            greeting=Greeting(WIRE_VERSION, "", name, "disk", "", "", NEWEST_VERSION),
+            bind="127.0.0.1:0",
+            receiver=Links(),
+            security=Security(),
+            nonce=lambda: "once",
+            wall_ms=lambda: time.time_ns() // 1_000_000,
+            silence_seconds=20.0,
+        )
+        for name in ("node1", "node2")
+    }
+    for mesh in meshes.values():
+        await mesh.start()
+    ports = {name: mesh._server.sockets[0].getsockname()[1] for name, mesh in meshes.items()}
+    try:
+        for mesh in meshes.values():
+            mesh.set_peers({name: f"127.0.0.1:{port}" for name, port in ports.items()})
+        for mesh in meshes.values():
+            await mesh.receiver.is_up.wait()
+        first = meshes["node2"].connections["node1"]
+
+        await (await meshes["node2"]._dial("node1")).wait_closed()
+
+        assert meshes["node2"].connections["node1"] is first
+    finally:
+        for mesh in meshes.values():
+            await mesh.stop()
+    assert caplog.messages == []

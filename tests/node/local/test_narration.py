@@ -29,6 +29,12 @@ def test_of_a_traceback_the_last_line_is_shown() -> None:
     assert printed(LINE + TRACE) == "worker1  task 7 failed in attempt 1: RuntimeError: no luck"
 
 
+def test_a_task_is_named_once() -> None:
+    fields = " task_id=7 task_type=pay attempt=1"
+
+    assert printed(LINE + fields + TRACE) == printed(LINE + TRACE)
+
+
 def test_of_a_chain_of_errors_the_last_one_is_shown() -> None:
     chain = TRACE.replace("no luck", "first") + r"\n\nDuring handling of it:\n" + TRACE
 

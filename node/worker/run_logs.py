@@ -1,0 +1,128 @@
+"""The log records of a worker: they name their task, and no log handler can harm the worker.
+
+It formats nothing: `node/logs.py` does, or the user's own configuration.
+
+Both need a wrapper around `Logger.handle`, the one place that all records of all loggers pass. A
+record factory would not do, because `extra={"attempt": …}` raises if a record has that attribute.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import logging
+import queue
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from quorate.gateway.client.current_run import current_run, log_fields
+from quorate.node.logs import TASK_FIELDS, LineFormatter, may_block
+from quorate.node.terminal import echo
+from quorate.node.worker.context import Context
+from quorate.node.worker.exceptions import RaisedInProcess
+from quorate.node.worker.outcomes import STOPPED, Completed, Outcome
+
+BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
+FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.
+
+log = logging.getLogger(__name__)
+
+_Job = Callable[[], None]
+
+
+@dataclass(slots=True)
+class _Wrapping:
+    handle: Callable[[logging.Logger, logging.LogRecord], None] | None = None  # The wrapped one.
+    marks_all: bool = False
+    backlog: queue.SimpleQueue[_Job | None] | None = None  # The jobs of the log thread.
+
+
+_wrapping = _Wrapping()
+
+
+def mark_records(*, also_outside_runs: bool = False) -> None:
+    """Give each record of a run the attributes `task_id`, `task_type` and `attempt`.
+
+    With *also_outside_runs*, other records get them as None, so that any format may use them.
+    From now on, what a log handler raises for one of Quorate's own records is only printed.
+    """
+    _wrapping.marks_all |= also_outside_runs
+    if _wrapping.handle is None:
+        _wrapping.handle = logging.Logger.handle
+        logging.Logger.handle = _handle  # type: ignore[method-assign, assignment]
+
+
+@contextlib.contextmanager
+def log_thread() -> Iterator[None]:
+    """Pass Quorate's records to the user's log handlers on a thread, not on the event loop.
+
+    A handler that sends mail would block the loop, and Django refuses to write to a table there.
+    """
+    backlog = _wrapping.backlog = queue.SimpleQueue()
+    thread = threading.Thread(target=_work_off, args=(backlog,), name="quorate-log", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        _wrapping.backlog = None
+        backlog.put(None)
+        thread.join(FLUSH_SECONDS)
+
+
+def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> None:
+    """Log the end of a run, unless it has a line already, as failures and timeouts have."""
+    if isinstance(outcome, Completed) and context.cancelled.reason in (None, "cancelled"):
+        how = "completed in"
+    elif outcome is STOPPED and context.cancelled.reason == "cancelled":
+        how = "was cancelled after"
+    else:
+        return
+    took = f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
+    task = f"task {context.task_id} of type {context.type}"
+    log.log(level, "%s %s %s", task, how, took, extra=log_fields(context))
+
+
+def log_with_traceback(logger: logging.Logger, message: str, error: RaisedInProcess) -> None:
+    """Log an error whose traceback is known only as text. Formatters show it as any other."""
+    if logger.isEnabledFor(logging.ERROR):
+        raised = (type(error), error, None)
+        record = logger.makeRecord(logger.name, logging.ERROR, __file__, 0, message, (), raised)
+        record.exc_text = str(error).rstrip("\n")
+        logger.handle(record)
+
+
+def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
+    assert _wrapping.handle is not None, "`mark_records` has set it"
+    if (run := current_run.get()) is not None:
+        for name, value in log_fields(run).items():
+            if getattr(record, name, None) is None:
+                setattr(record, name, value)
+    elif _wrapping.marks_all:
+        for name in TASK_FIELDS:
+            vars(record).setdefault(name, None)
+    # Handlers write to `quorate.task`, so they get its errors as they get those of their loggers.
+    if not logger.name.startswith("quorate.") or logger.name == "quorate.task":
+        _wrapping.handle(logger, record)
+        return
+    job = partial(_guarded, partial(_wrapping.handle, logger, record), record)
+    backlog = _wrapping.backlog
+    if backlog is not None and backlog.qsize() < BACKLOG_MAX and may_block(logger):
+        backlog.put(partial(contextvars.copy_context().run, job))
+    else:
+        job()
+
+
+def _guarded(handle: _Job, record: logging.LogRecord) -> None:
+    try:
+        handle()
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - The user's code may raise any error.
+        with contextlib.suppress(Exception):
+            line = LineFormatter("-").format(record)
+            echo(f"a log handler raised {error!r} for this record: {line}", err=True)
+
+
+def _work_off(backlog: queue.SimpleQueue[_Job | None]) -> None:
+    for job in iter(backlog.get, None):
+        job()

@@ -1,0 +1,51 @@
+"""A worker's process ends after the drain, whichever threads its handlers have left."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate import BlockingClient
+from tests.node.test_everyday_programs import until
+
+END_SECONDS = 60
+
+PROGRAM = """
+import asyncio, atexit, threading
+import aiosqlite
+from quorate import task
+
+connections = []
+atexit.register(lambda: print("exit function on", threading.current_thread().name))
+
+@task("database")
+async def database(context):
+    connections.append(await aiosqlite.connect(":memory:"))
+    context.progress("begun")
+    await asyncio.Event().wait()
+
+@task("to_thread")
+async def to_thread(context):
+    await asyncio.to_thread(lambda: (context.progress("begun"), threading.Event().wait()))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("type_", ["database", "to_thread"])
+def test_a_worker_exits_although_a_thread_of_a_handler_never_ends(
+    quorate_cluster, command_line, type_
+):
+    (command_line.directory / "threads.py").write_text(PROGRAM)
+    arguments = ("worker", "threads", "--url", quorate_cluster.url, "--drain-seconds", "0")
+
+    with command_line.running(*arguments) as worker, BlockingClient(quorate_cluster.url) as client:
+        try:
+            handle = client.submit(type_)
+            until(lambda: client.task(handle.id)["progress"] == "begun")
+            worker.terminate()
+            written = worker.communicate(timeout=END_SECONDS)[0]
+        finally:
+            worker.kill()
+
+    assert worker.returncode == 0
+    assert "no longer waiting for these threads" in written
+    assert written.count("exit function on MainThread") == 1
