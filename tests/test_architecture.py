@@ -49,6 +49,7 @@ SEAMS = {
     "pydantic": {"gateway/wire/pydantic_types.py"},
     "opentelemetry": {f"gateway/tracing/{name}.py" for name in ("export", "provider", "spans")},
     "django": set(),  # Only `quorate.django` imports Django.
+    "sqlalchemy": set(),  # Likewise `quorate.sqlalchemy`.
 }
 
 # Modules that may read clocks or use randomness, and why. `chaos` may do so everywhere, with seeded

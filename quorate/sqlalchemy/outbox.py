@@ -1,0 +1,206 @@
+"""`Outbox`: stores a task in the application's transaction, and submits it after the commit.
+
+The application's side is one INSERT. It never waits for the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import weakref
+from collections.abc import Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
+
+import sqlalchemy as sa
+from sqlalchemy.exc import UnboundExecutionError
+from sqlalchemy.orm import Session, scoped_session
+
+from quorate.gateway.client.blocking import BlockingClient
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.outbox_rows import TABLE, Row, new_row
+from quorate.gateway.client.relays import FLUSH_SECONDS, Relay, relay_of
+from quorate.gateway.client.submissions import Submission
+from quorate.sqlalchemy.store import Executed, TableStore, table_in
+
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import (
+        AsyncConnection,
+        AsyncEngine,
+        AsyncSession,
+        async_scoped_session,
+    )
+
+    from quorate.node.worker.resources import Resource
+
+log = logging.getLogger("quorate.outbox")
+
+
+class RefusedRow(NamedTuple):
+    """A row whose task the cluster has refused."""
+
+    id: str
+    submission: str  # JSON text, which `Submission.from_json` reads.
+    reason: str
+
+
+class Outbox:
+    """Tasks that exist if and only if a database transaction commits.
+
+    A worker whose modules hold an `Outbox` submits the rows that a crashed process has left behind.
+    `add` and `adeliver` are for async code. The other methods block, whatever the engine is.
+    """
+
+    def __init__(
+        self,
+        engine: sa.Engine | AsyncEngine,
+        metadata: sa.MetaData,
+        *,
+        table_name: str = TABLE,
+        client: Client | BlockingClient | None = None,
+    ) -> None:
+        """Add the outbox's table to *metadata*. This opens no connection and starts no thread.
+
+        Without *client*, tasks go to the cluster of the process's default client.
+        """
+        self._engine: sa.Engine = getattr(engine, "sync_engine", engine)  # type: ignore[assignment]
+        if not isinstance(self._engine, sa.Engine):
+            raise TypeError(f"an outbox needs an Engine or an AsyncEngine, not {engine!r}")
+        self.table = table_in(metadata, table_name)
+        self._client = (
+            client._original if isinstance(client, BlockingClient) else client or Client()
+        )
+        self._insert = self.table.insert()
+        # Workers look in one schema, so a connection that translates schemas must not move a row.
+        schemas = self._engine.get_execution_options().get("schema_translate_map")
+        self._options = {"schema_translate_map": schemas}
+
+    def __repr__(self) -> str:
+        return f"<outbox {self.table.fullname} in {self._engine.url!r}>"
+
+    @overload
+    def add(
+        self, session: Session | scoped_session[Any] | sa.Connection, submission: Submission[Any]
+    ) -> str: ...
+
+    @overload
+    def add(
+        self,
+        session: AsyncSession | async_scoped_session[Any] | AsyncConnection,
+        submission: Submission[Any],
+    ) -> Coroutine[Any, Any, str]: ...
+
+    def add(self, session: Any, submission: Submission[Any]) -> str | Coroutine[Any, Any, str]:
+        """Store a task in the transaction of a session or connection, and return the task's id.
+
+        With an async session or connection, await the call.
+
+        Raises:
+            TypeError: the data cannot be sent.
+            ValueError: an option is invalid or is `unique`, or the data is too large.
+        """
+        if hasattr(session, "registry"):  # A scoped session.
+            session = session()
+        is_async = hasattr(session, "run_sync")
+        if not is_async and not isinstance(session, Session | sa.Connection):
+            raise TypeError(f"`add` needs a session or a connection, not {session!r}")
+        task_id, row = new_row(submission, self._client)
+        if is_async:
+            adding: Coroutine[Any, Any, str] = session.run_sync(self._add, task_id, row)
+            return adding
+        return self._add(session, task_id, row)
+
+    def deliver(self, task_id: str) -> None:
+        """Submit a committed task now, unless that has happened. The cluster then knows its id.
+
+        Any process may call this before it asks the cluster about a task that was just added.
+
+        Raises:
+            QuorateError: the cluster does not take the task now.
+        """
+        self._relay(self._engine).deliver(task_id)
+
+    async def adeliver(self, task_id: str) -> None:
+        """`deliver`, without blocking the event loop."""
+        await asyncio.to_thread(self.deliver, task_id)
+
+    def flush(self, *, timeout: float = FLUSH_SECONDS) -> bool:
+        """Wait until the tasks that this process has committed are submitted or refused.
+
+        Returns False if some still wait after *timeout* seconds.
+        """
+        return self._relay(self._engine).flush(timeout, with_retries=True)
+
+    def refused(self) -> list[RefusedRow]:
+        """Return the rows that the cluster has refused, oldest first."""
+        columns = self.table.c
+        query = sa.select(columns.id, columns.submission, columns.refusal)
+        found = self._execute(query.where(self._are_refused(())).order_by(columns.id))
+        return [RefusedRow(*each) for each in found.rows]
+
+    def retry(self, *ids: str) -> int:
+        """Submit these refused rows again, or all of them. Returns their number."""
+        rows = [row.id for row in self.refused() if not ids or row.id in ids]
+        relay = self._relay(self._engine)
+        for row_id in rows:
+            self._execute(
+                self.table.update().where(self._are_refused((row_id,))).values(refusal=None)
+            )
+            relay.expect(row_id)
+        return len(rows)
+
+    def discard(self, first: str, /, *others: str) -> int:
+        """Delete these refused rows. Returns their number."""
+        return self._execute(self.table.delete().where(self._are_refused((first, *others)))).changed
+
+    def __quorate_resource__(self) -> Resource[Self]:
+        from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
+
+        def sweeping() -> Iterator[Self]:
+            with self._relay(self._engine).sweeping():
+                yield self
+
+        return Resource(sweeping, name=repr(self))
+
+    def _add(self, session: Session | sa.Connection, task_id: str, row: Row) -> str:
+        connection = self._connection_of(session) if isinstance(session, Session) else session
+        values = {"id": row.id, "submission": row.submission, "trace": row.trace}
+        connection.execute(self._insert, values, execution_options=self._options)
+        # SQLAlchemy has no event for the moment after a connection's commit, so the relay asks.
+        transaction = weakref.ref(connection.get_transaction() or connection)
+        self._relay(connection.engine).expect(
+            row.id, lambda: getattr(transaction(), "is_active", False)
+        )
+        return task_id
+
+    def _connection_of(self, session: Session) -> sa.Connection:
+        try:
+            return session.connection(bind_arguments={"clause": self._insert})
+        except UnboundExecutionError:  # The session has an engine for each of its own models.
+            return session.connection(bind_arguments={"bind": self._engine})
+
+    def _relay(self, engine: sa.Engine) -> Relay:
+        """The relay for an engine. Tests often give their sessions another one than the outbox."""
+
+        def create() -> Relay:
+            store = TableStore(engine, self.table, self._options)
+            if store.is_private:
+                log.warning(
+                    "the outbox's database is in memory: its rows are submitted only by `flush`,"
+                    " and by the test fixture's methods"
+                )
+            return Relay(store, self._client)
+
+        # The copies that `execution_options` makes of an engine share its dialect.
+        return relay_of((self, engine.dialect), create)
+
+    def _execute(self, statement: sa.Executable) -> Executed:
+        store = self._relay(self._engine).store
+        assert isinstance(store, TableStore)
+        try:
+            return store.execute(statement)
+        finally:
+            store.release()
+
+    def _are_refused(self, ids: tuple[str, ...]) -> sa.ColumnElement[bool]:
+        is_refused = self.table.c.refusal.is_not(None)
+        return is_refused & self.table.c.id.in_(ids) if ids else is_refused

@@ -1,0 +1,374 @@
+"""A task that is added to the outbox exists if and only if its transaction commits."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+import time
+from datetime import timedelta
+
+import pytest
+import sqlalchemy as sa
+from sqlalchemy.dialects import mysql
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from sqlalchemy.schema import CreateTable
+
+from quorate import BlockingClient, Client, Submission, configure, task
+from quorate.gateway.client.defaults import cluster_of_test
+from quorate.gateway.client.outbox_rows import new_row
+from quorate.gateway.client.relays import stop_relays
+from quorate.gateway.wire.ids import new_id
+from quorate.node.testing.cluster import MemoryCluster
+from quorate.sqlalchemy import Outbox
+from tests.tokens import write_tokens
+
+TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+
+@task("confirm")
+def confirm(order: int) -> int:
+    return order
+
+
+@pytest.fixture
+def engine(database):
+    engine = sa.create_engine(database)
+    yield engine
+    stop_relays()
+    engine.dispose()
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def outbox(engine, quorate_cluster):  # noqa: ARG001 - It becomes the default cluster.
+    return created(engine)
+
+
+def created(engine, **options):
+    outbox = Outbox(engine, sa.MetaData(), **options)
+    outbox.table.metadata.create_all(engine)
+    return outbox
+
+
+def commit(outbox, engine, *submissions):
+    with engine.begin() as connection:
+        return [outbox.add(connection, each) for each in submissions]
+
+
+def leave_behind(outbox, engine, *submissions):
+    """Commit rows as a process does that dies before it submits them."""
+    rows = [new_row(each, Client())[1] for each in submissions]
+    with engine.begin() as connection:
+        connection.execute(outbox.table.insert(), [row._asdict() for row in rows])
+    return rows
+
+
+def rows_in(outbox, engine):
+    with engine.connect() as connection:
+        return connection.execute(outbox.table.select()).all()
+
+
+def orders(client):
+    return sorted(each["data"] for each in client.tasks())
+
+
+def until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+def test_a_committed_task_is_submitted_and_its_row_deleted(outbox, engine, client):
+    with Session(engine) as session, session.begin():
+        task_id = outbox.add(session, confirm.using(tenant="acme").submission(7))
+
+    until(lambda: not rows_in(outbox, engine))
+    (found,) = client.tasks()
+    assert (found["id"], found["data"], found["tenant"]) == (task_id, 7, "acme")
+
+
+def test_a_task_is_submitted_only_after_the_commit(outbox, engine, client):
+    with engine.connect() as connection:
+        outbox.add(connection, confirm.submission(1))
+        assert outbox.flush()
+        before = orders(client)
+        connection.commit()
+
+        assert outbox.flush()
+        assert (before, orders(client)) == ([], [1])
+
+
+def test_transactions_and_savepoints_that_are_rolled_back_submit_nothing(outbox, engine, client):
+    session = scoped_session(sessionmaker(engine))
+    outbox.add(session, confirm.submission(1))
+    session.rollback()
+    outbox.add(session, confirm.submission(2))
+    with session.begin_nested():
+        outbox.add(session, confirm.submission(3))
+    with session.begin_nested() as outer:
+        with session.begin_nested():
+            outbox.add(session, confirm.submission(4))
+        outer.rollback()
+    session.commit()
+    outbox.add(session, confirm.submission(5))
+    session.remove()
+
+    assert outbox.flush()
+    assert orders(client) == [2, 3]
+
+
+@pytest.mark.integration
+def test_a_commit_that_postgresql_turns_into_a_rollback_submits_nothing(postgresql, client):
+    engine = sa.create_engine(postgresql, poolclass=sa.NullPool)
+    outbox = created(engine)
+
+    with engine.begin() as connection:
+        outbox.add(connection, confirm.submission(1))
+        with pytest.raises(sa.exc.DataError):
+            connection.exec_driver_sql("SELECT 1 / 0")
+
+    assert outbox.flush()
+    assert orders(client) == []
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+async def test_async_sessions_and_connections_add_tasks(database, engine):
+    async_engine = create_async_engine(database.replace("sqlite:", "sqlite+aiosqlite:"))
+    outbox = Outbox(async_engine, sa.MetaData())
+    outbox.table.create(engine)
+
+    async with AsyncSession(async_engine) as session:
+        await outbox.add(session, confirm.submission(1))
+        await session.rollback()
+        first = await outbox.add(session, confirm.submission(2))
+        await session.commit()
+    async with async_engine.begin() as connection:
+        second = await outbox.add(connection, confirm.submission(3))
+    await async_engine.dispose()
+
+    assert await asyncio.to_thread(outbox.flush)
+    async with Client() as client:
+        assert {each["id"]: each["data"] async for each in client.tasks()} == {first: 2, second: 3}
+    assert outbox.refused() == []
+
+
+def test_a_task_gets_what_a_direct_submission_would_get(engine, client):
+    request_ids = iter(["first", "too late"])
+
+    def add_request_id(submission):
+        submission.options["meta"] = {"request": next(request_ids)}
+
+    outbox = created(engine, client=Client(traceparent=lambda: TRACE))
+    configure(before_submit=[add_request_id])
+    try:
+        (task_id,) = commit(
+            outbox, engine, Submission("raw", {"bytes": b"\xff"}, ttl=timedelta(hours=1))
+        )
+        assert outbox.flush()
+    finally:
+        configure()
+
+    worker = client.register(types=["raw"])
+    (lease,) = client.lease(worker["worker_id"], wait=10)
+    assert (lease["id"], lease["data"]) == (task_id, {"bytes": b"\xff"})
+    assert (lease["meta"], lease["traceparent"]) == ({"request": "first"}, TRACE)
+
+
+@pytest.mark.parametrize(
+    ("submission", "error", "message"),
+    [
+        (Submission("a", unique="waiting"), ValueError, "does not take `unique`"),
+        (Submission("a", max_attempts=0), ValueError, "max_attempts must be .* 1000, not 0"),
+        (Submission("a", "x" * (1 << 20)), ValueError, "data has 1,048,581 bytes, the limit is"),
+        (Submission("a", object()), TypeError, "cannot be converted"),
+        (confirm, TypeError, r"pass `handler.submission\(…\)`"),
+    ],
+    ids=["unique", "option", "size", "data", "handler"],
+)
+def test_a_mistake_is_refused_before_the_commit(sqlite, submission, error, message):
+    engine = sa.create_engine(sqlite, poolclass=sa.NullPool)
+
+    with pytest.raises(error, match=message):
+        commit(Outbox(engine, sa.MetaData()), engine, submission)
+
+
+@pytest.mark.slow
+def test_rows_wait_while_the_cluster_is_down(engine, client, caplog):
+    outbox = created(engine, client=Client())
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))  # The port is in use, but nothing listens on it.
+        with cluster_of_test("http://{}:{}".format(*silent.getsockname())):
+            commit(outbox, engine, confirm.submission(1))
+            until(lambda: "the outbox keeps its rows and tries again" in caplog.text)
+            assert not outbox.flush(timeout=0)
+
+    assert outbox.flush()
+    assert (orders(client), rows_in(outbox, engine)) == ([1], [])
+
+
+@pytest.mark.slow
+def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
+    client.set_queue("narrow", max_length=1)
+    narrow = [confirm.using(queue="narrow").submission(order) for order in (1, 2)]
+
+    first, _ = commit(outbox, engine, *narrow, confirm.submission(3))[:2]
+    until(lambda: orders(client) == [1, 3])
+    client.cancel(first)
+
+    assert outbox.flush()
+    assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
+
+
+def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine, client):
+    taken = client.submit("other", 0, id=new_id()).id
+
+    commit(
+        outbox,
+        engine,
+        *(confirm.using(**each).submission(n) for n, each in enumerate([{}, {"id": taken}, {}], 1)),
+    )
+    assert outbox.flush()
+
+    (row,) = outbox.refused()
+    assert orders(client) == [0, 1, 3]
+    assert row.reason == f"task {taken} is known with another body: use another id (id_conflict)"
+    assert Submission.from_json(row.submission).data == 2
+
+    client.cancel(taken)
+    client.delete_tasks(status="cancelled")
+    until(lambda: orders(client) == [1, 3])
+    assert (outbox.retry(), outbox.flush()) == (1, True)
+    assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
+
+
+def test_any_process_can_deliver_a_task_before_it_reads_it(outbox, engine, client):
+    (row,) = leave_behind(outbox, engine, confirm.submission(1))
+
+    asyncio.run(outbox.adeliver(row.id))
+
+    assert client.task(row.id)["data"] == 1
+    until(lambda: not rows_in(outbox, engine))
+    outbox.deliver(row.id)
+
+
+def test_a_worker_waits_for_the_table(engine, client, caplog):
+    outbox = Outbox(engine, sa.MetaData())
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: "the outbox keeps its rows and tries again" in caplog.text)
+        outbox.table.create(engine)
+        leave_behind(outbox, engine, confirm.submission(1))
+
+        assert outbox.flush()
+        until(lambda: orders(client) == [1])
+
+
+@pytest.mark.slow
+def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
+    leave_behind(outbox, engine, *(confirm.submission(order) for order in range(300)))
+    with engine.begin() as connection:
+        connection.execute(outbox.table.insert(), {"id": new_id(), "submission": "{"})
+    other = Outbox(engine, sa.MetaData())
+
+    with outbox.__quorate_resource__().manager(), other.__quorate_resource__().manager():
+        leave_behind(outbox, engine, confirm.submission(300))
+        until(lambda: len(rows_in(outbox, engine)) == 1)
+
+    assert orders(client) == list(range(301))
+    (damaged,) = outbox.refused()
+    assert damaged.reason.startswith("the row cannot be read: ")
+    assert (outbox.discard(damaged.id), rows_in(outbox, engine)) == (1, [])
+
+
+@pytest.mark.parametrize("has_changed", [False, True], ids=["same body", "other body"])
+def test_a_task_that_was_removed_before_its_row_is_not_made_again(
+    outbox, engine, client, has_changed
+):
+    (row,) = leave_behind(outbox, engine, confirm.submission(1))
+    # After an upgrade, the cluster may compute another digest for the same submission.
+    sent = Submission.from_json(row.submission).body() | ({"priority": 9} if has_changed else {})
+    client.call("submit", sent)
+    client.cancel(row.id)
+    client.delete_tasks(status="cancelled")
+    until(lambda: not orders(client))
+
+    with outbox.__quorate_resource__().manager():
+        until(lambda: not rows_in(outbox, engine))
+
+    assert orders(client) == []
+
+
+@pytest.mark.parametrize("first", ["revoked", "work"])
+def test_rows_wait_for_a_token_that_may_submit(sqlite, tmp_path, caplog, first):
+    tokens = write_tokens(tmp_path / "tokens.toml")
+    engine = sa.create_engine(sqlite, poolclass=sa.NullPool)
+    outbox = created(engine)
+
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
+        try:
+            configure(cluster.url, token=tokens.get(first, first))
+            (task_id,) = commit(outbox, engine, confirm.submission(1))
+            until(lambda: "the outbox keeps its rows and tries again" in caplog.text)
+            configure(token=tokens["submit"])
+
+            assert outbox.flush()
+            with BlockingClient() as client:
+                assert client.task(task_id)["data"] == 1
+        finally:
+            stop_relays()
+            configure()
+
+
+FORKING = """
+import os, sys, sqlalchemy as sa
+from quorate import Submission
+from quorate.sqlalchemy import Outbox
+
+engine = sa.create_engine(sys.argv[1])
+outbox = Outbox(engine, sa.MetaData())
+
+def commit(order):
+    with engine.begin() as connection:
+        outbox.add(connection, Submission("confirm", order))
+
+commit(1)
+outbox.flush()
+if child := os.fork():
+    os.waitpid(child, 0)
+    commit(3)
+else:
+    engine.dispose(close=False)
+    commit(2)
+"""
+
+
+@pytest.mark.slow
+def test_a_program_and_its_fork_submit_their_tasks_before_they_end(sqlite, quorate_cluster, client):
+    created(sa.create_engine(sqlite, poolclass=sa.NullPool))
+
+    done = subprocess.run(
+        [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, sqlite],
+        env=os.environ | {"QUORATE_URL": quorate_cluster.url},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=True,
+    )
+
+    assert (orders(client), done.stderr) == ([1, 2, 3], "")
+
+
+def test_the_table_has_room_for_large_tasks_in_mysql():
+    table = Outbox(sa.create_engine("sqlite://"), sa.MetaData()).table
+
+    assert "submission LONGTEXT" in str(CreateTable(table).compile(dialect=mysql.dialect()))

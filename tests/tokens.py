@@ -1,0 +1,14 @@
+"""A file of tokens for a `MemoryCluster`, with one token for each role."""
+
+from __future__ import annotations
+
+from quorate.gateway.access.roles import Role
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
+
+
+def write_tokens(path):
+    """Write the file, and return the token of each role, by the role's name."""
+    tokens = {role.value: new_token() for role in Role}
+    entries = (token_of(role, digest_of(token), [role], ()) for role, token in tokens.items())
+    path.write_text("\n\n".join(map(described, entries)) + "\n")
+    return tokens
