@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.model import AGEING_MS
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 
 _ENDS_LEASE = frozenset(
-    {"completed", "failed", "cancelled", "expired", "retrying", "released", "removed"}
+    {"completed", "failed", "cancelled", "expired", "retrying", "snoozed", "released", "removed"}
 )
 _OUTCOME_VERBS = frozenset({"complete", "fail", "release"})
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.events import Event
 
-ENDS = frozenset({"completed", "failed", "retrying", "released", "cancelled", "expired"})
+ENDS = frozenset({"completed", "failed", "retrying", "snoozed", "released", "cancelled", "expired"})
 UNFINISHED = "unfinished"  # The task was still running when the recording stopped.
 
 

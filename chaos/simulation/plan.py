@@ -59,6 +59,8 @@ class Plan:
     limiters: int = (
         0  # Administrators of limits. If there are any, tasks have keys, tenants and limits.
     )
+    # The share of runs whose handlers choose a retry. If there are any, tasks have origins too.
+    chosen_retries: float = 0.0
 
     def as_json(self) -> dict[str, Any]:
         """The plan as JSON-compatible values, for saving to a file."""

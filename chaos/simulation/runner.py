@@ -257,6 +257,7 @@ class Simulation:
                     dice(plan.seed, name), self.history,
                 )  # fmt: skip
                 client.pause_seconds = plan.pause_seconds
+                client.chosen_retries = plan.chosen_retries
                 if kind is Submitter:
                     client.burst, client.payload_bytes = plan.burst, plan.payload_bytes
                     client.deadly = plan.deadly

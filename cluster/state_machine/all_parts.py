@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
+from quorate.cluster.state_machine.flow_control.pauses import PAUSES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
 from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
@@ -35,4 +36,5 @@ PARTS = Parts(
     SAVINGS,
     SCHEDULER,
     OWNERS,
+    PAUSES,
 )

@@ -122,6 +122,7 @@ _STATUS_AFTER: Mapping[str, TaskStatus] = MappingProxyType(
         "leased": TaskStatus.PROCESSING,
         "released": TaskStatus.PENDING,
         "retrying": TaskStatus.RETRYING,
+        "snoozed": TaskStatus.RETRYING,
         "cancel_requested": TaskStatus.PROCESSING,
         "completed": TaskStatus.COMPLETED,
         "failed": TaskStatus.FAILED,
@@ -171,6 +172,11 @@ def entries(timeline: Packed) -> Iterator[Entry]:
     for at in range(1, len(timeline), FIELDS):
         index, term, time_ms, kind, *run = timeline[at : at + FIELDS]
         yield Entry(index, term, time_ms, kind, _STATUS_AFTER[kind], *run)
+
+
+def newest(timeline: Packed) -> tuple[str, str | None]:
+    """The kind and the error of the newest entry, which must exist."""
+    return timeline[_KIND - FIELDS], timeline[-1]
 
 
 def dropped(timeline: Packed) -> int:

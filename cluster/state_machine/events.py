@@ -56,13 +56,14 @@ def values_of_event(event: Event) -> tuple[Any, ...]:
 
 
 EVENT_KINDS: Final = (
-    "submitted", "ready", "leased", "released", "retrying", "progress", "cancel_requested",
-    "completed", "failed", "cancelled", "expired", "removed",
+    "submitted", "ready", "leased", "released", "retrying", "snoozed", "progress",
+    "cancel_requested", "completed", "failed", "cancelled", "expired", "removed",
     "queue_paused", "queue_resumed",
     "worker_joined", "worker_draining", "worker_left", "worker_lost", "leader_changed",
     "node_suspended", "node_resumed",
     "schedule_changed", "schedule_deleted", "schedule_paused", "schedule_resumed",
     "schedule_missed", "schedule_skipped",
-    "queue_changed", "limit_changed", "limit_deleted", "owners_changed",
+    "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
+    "owners_changed",
     "cluster_changed",
 )  # fmt: skip

@@ -4,6 +4,7 @@
 import quorate.cluster.state_machine.calendar
 import quorate.cluster.state_machine.event_queries
 import quorate.cluster.state_machine.flow_control.changes
+import quorate.cluster.state_machine.flow_control.pauses
 import quorate.cluster.state_machine.flow_control.queries
 import quorate.cluster.state_machine.general_commands
 import quorate.cluster.state_machine.operations.bulk_operations

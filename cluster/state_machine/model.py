@@ -136,3 +136,7 @@ class Lease(NamedTuple):
     failed_starts: int = 0  # How many times in a row workers could not start the task.
     scheduled_for_ms: int | None = None  # When the schedule that submitted the task was due.
     waited_ms: int | None = None  # How long the task was pending, if it has a trace context.
+    deliveries: int = 1  # How often the task was leased, including this lease.
+    max_attempts: int = 1
+    tenant: str | None = None
+    key: str | None = None

@@ -55,6 +55,8 @@ Version 4:
   ahead of wall time (`calendar.py`).
 - After the clocks were set back, schedules restart in the order of their names.
 - A task can name the task whose handler submitted it (`Extras.origin`).
+- A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`), and can
+  pause one of the task's limits until then (`flow_control/pauses.py`).
 """
 
 from __future__ import annotations

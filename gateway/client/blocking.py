@@ -207,6 +207,7 @@ class BlockingClient(BlockingSchedules):
     set_limit = blocking(Client.set_limit)
     limits = blocking(Client.limits)
     limit = blocking(Client.limit)
+    resume_limit = blocking(Client.resume_limit)
     delete_limit = blocking(Client.delete_limit)
     register = blocking(Client.register)
     lease = blocking(Client.lease)

@@ -52,6 +52,11 @@ class FlowControl(Calls):
         """Delete a limit. Tasks that list it in their `limits` are no longer restricted by it."""
         await self.call("delete_limit", {"name": name})
 
+    async def resume_limit(self, name: str, *, tenant: str | None = None) -> Object:
+        """End the pauses that handlers have asked for, or that of *tenant*. Returns the limit."""
+        body = {"name": name} if tenant is None else {"name": name, "tenant": tenant}
+        return await self.call("resume_limit", body)
+
 
 def _requested(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return *settings* as fields of a request, with durations in seconds."""

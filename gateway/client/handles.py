@@ -174,7 +174,7 @@ class Handle(Generic[R]):
 def _why_waiting(task: Object) -> str:
     """Return ": " and the reason why the task has not ended, or "" if the reason is unknown."""
     why = task.get("waiting_detail")  # Old nodes do not send this field.
-    if task["status"] == "retrying":
+    if task["status"] == "retrying" and not why:
         why = f"its last attempt failed, and it will be retried: {task['error']}"
     return f": {why}" if why else ""
 

@@ -15,8 +15,8 @@ READS = frozenset({
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
-    "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_queue",
-    "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
+    "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
+    "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
 }  # fmt: skip
 _IF_NAMED = ("cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "submit")

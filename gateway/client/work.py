@@ -8,6 +8,7 @@ from typing import TypedDict, Unpack
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.errors import WorkerUnknown
 from quorate.gateway.client.failover import Object
+from quorate.gateway.schema.timestamps import Duration, in_seconds
 from quorate.gateway.wire.ids import new_id
 
 
@@ -62,14 +63,25 @@ class Work(Calls):
         *,
         retry: bool = True,
         exception: Mapping[str, object] | None = None,
+        retry_after: Duration | None = None,
+        counts: bool = True,
+        pause: str | None = None,
     ) -> Object:
         """Report that a task failed. With *retry* false, it is not tried again.
 
         *exception* is shown with the task; it may have a `type`, a `traceback` and `attributes`.
+        *retry_after* replaces the task's backoff. With *counts* false, the run uses no attempt and
+        is no failure. No task starts under the limit *pause* until that delay is over.
         """
         body = {"id": task_id, "lease_token": lease_token, "error": error, "retry": retry}
         if exception is not None:
             body["exception"] = exception
+        if retry_after is not None:
+            body["retry_after"] = in_seconds(retry_after)
+        if not counts:
+            body["counts"] = False
+        if pause is not None:
+            body["pause"] = pause
         return await self.call("fail", body)
 
     async def release(self, task_id: str, lease_token: int) -> Object:

@@ -126,9 +126,9 @@ export class Live {
 }
 
 const KINDS = `
-  submitted ready leased released retrying progress cancel_requested
+  submitted ready leased released retrying snoozed progress cancel_requested
   completed failed cancelled expired removed queue_paused queue_resumed
-  queue_changed limit_changed limit_deleted owners_changed cluster_changed
+  queue_changed limit_changed limit_deleted limit_paused limit_resumed owners_changed cluster_changed
   schedule_changed schedule_deleted schedule_paused schedule_resumed schedule_missed schedule_skipped
   worker_joined worker_draining worker_left worker_lost leader_changed node_suspended node_resumed lost`
 	.trim()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypedDict
+from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.model import Lease
 from quorate.gateway.schema import timestamps, trace_context
@@ -39,6 +39,10 @@ class LeasedTask(TypedDict):
     failed_starts: Count
     scheduled_for: Time | None
     waited: Seconds | None
+    deliveries: Annotated[Count, "How often the task was leased, including this lease."]
+    max_attempts: Count
+    tenant: str | None
+    key: str | None
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
@@ -66,6 +70,10 @@ def shown_lease(given: Lease) -> LeasedTask:
         "failed_starts": given.failed_starts,
         "scheduled_for": timestamps.written(given.scheduled_for_ms),
         "waited": number(given.waited_ms),
+        "deliveries": given.deliveries,
+        "max_attempts": given.max_attempts,
+        "tenant": given.tenant,
+        "key": given.key,
     }
 
 
@@ -73,6 +81,8 @@ def _lease_bytes_max(lease: Lease) -> int:
     size = AROUND_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
     if lease.meta:
         size += map_bytes_max(lease.meta)
+    if lease.tenant or lease.key:
+        size += text_bytes_max(lease.tenant or "") + text_bytes_max(lease.key or "")
     if lease.progress:
         size += len(lease.progress)
     return size + 2 * HEADER_BYTES_MAX

@@ -42,7 +42,7 @@ from quorate.gateway.wire.send_buffer import Outbox
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 
-_ENDS_BY_ITSELF = frozenset({"retrying", "failed", "cancelled"})
+_ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import accumulate
-from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 import msgpack
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
@@ -21,10 +22,15 @@ from quorate.cluster.state_machine.tasks.commands import (
     Report,
 )
 from quorate.cluster.state_machine.tasks.exceptions import KEPT_FROM as EXCEPTIONS_KEPT_FROM
-from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM, UNSTARTED_RETRIED_FROM
+from quorate.cluster.state_machine.tasks.outcomes import (
+    BATCHES_FROM,
+    CHOSEN_RETRIES_FROM,
+    UNSTARTED_RETRIED_FROM,
+)
 from quorate.cluster.state_machine.tasks.queries import ListDurations
 from quorate.gateway.access.roles import WORK
 from quorate.gateway.resources.submissions import bounded
+from quorate.gateway.resources.task_options import check_name, check_seconds
 from quorate.gateway.resources.tasks import TASK_ID, task_after
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.fields import Field, Members, Shape
@@ -77,7 +83,35 @@ EXCEPTION = Field(
     Shape("Exception", EXCEPTION_TYPE, TRACEBACK, ATTRIBUTES, what="the exception").nested(),
     "The exception that ended the attempt; 32 KiB at most. It is shown with the task.",
 )
-FAILURE = Shape("Failure", LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION)
+RETRY_AFTER = Field(
+    "retry_after", check_seconds, "Seconds until the next run, instead of the task's `backoff`."
+)
+COUNTS = Field(
+    "counts",
+    field_types.boolean,
+    "`false` snoozes the task: the run uses no attempt and is no failure, and `error` only says "
+    "why. The task's `ttl` still applies.",
+    default=True,
+)
+PAUSE = Field(
+    "pause",
+    check_name,
+    "One of the task's `limits`. No task starts under it until the delay before the next run is "
+    "over. A per-tenant limit is paused only for the task's tenant.",
+)
+
+
+def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
+    """The schema of a body in which both fields are false."""
+    names = [one.name, other.name]
+    return {"required": names, "properties": {name: {"const": False} for name in names}}
+
+
+FAILURE = Shape(
+    "Failure",
+    *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE),
+    rule={"not": {"anyOf": [_both(COUNTS, RETRY), _both(COUNTS, STARTED)]}},
+)
 HAND_BACK = Shape("HandBack", LEASE_TOKEN)
 REPORT = Shape("Report", LEASE_TOKEN, PROGRESS)
 
@@ -117,14 +151,8 @@ COMPLETIONS = Shape("Completions", RESULTS)
 _Value = tuple[int, bytes, str]
 
 
-class _Failure(NamedTuple):
-    """A failed attempt, without what the cluster's version of the rules does not know."""
-
-    lease_token: int
-    error: str
-    may_retry: bool
-    has_started: bool
-    exception: bytes | None
+# Makes the command for a task's id.
+_Failure = Callable[[str], Fail]
 
 
 def _result_of(body: Body) -> _Value:
@@ -140,14 +168,28 @@ def _progress_of(body: Body) -> _Value:
 
 
 def _failure_of(body: Body) -> _Failure:
+    """Read a failure. Details that the cluster's version of the rules lacks are left out."""
     members, rules = FAILURE.parse(body.value), body.call.service.rules
+    for field in (RETRY, STARTED):
+        if not members[COUNTS] and not members[field]:
+            members.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
+    members.close()
     bounded(members[ERROR].encode(), "error")
     exception = None
-    if members.has(EXCEPTION) and rules >= EXCEPTIONS_KEPT_FROM:
+    if members.has(EXCEPTION) and members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM:
         described = encode(members[EXCEPTION].values, Format.MSGPACK)
         exception = bounded(described, "exception", bytes_max=EXCEPTION_BYTES_MAX)
-    has_started = members[STARTED] or rules < UNSTARTED_RETRIED_FROM
-    return _Failure(members[LEASE_TOKEN], members[ERROR], members[RETRY], has_started, exception)
+    return partial(
+        Fail,
+        lease_token=members[LEASE_TOKEN],
+        error=members[ERROR],
+        retry=members[RETRY],
+        started=members[STARTED] or rules < UNSTARTED_RETRIED_FROM,
+        exception=exception,
+        retry_after_ms=members.get(RETRY_AFTER, None),
+        counts=members[COUNTS],
+        pause=members.get(PAUSE, None),
+    )
 
 
 def _batch_of(body: Body) -> CompleteBatch:
@@ -209,12 +251,13 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[Completion
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=BodyParser(FAILURE, _failure_of),
-    problems=_LEASE_PROBLEMS,
+    problems=[*_LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResponse]:
-    """Report that an attempt failed."""
-    token, error, may_retry, has_started, exception = failure
-    command = Fail(task_id, token, error, may_retry, started=has_started, exception=exception)
+    """Report that an attempt failed, or that the task should run again later."""
+    command = failure(task_id)
+    if command.chooses_retry:
+        await call.service.check_rules(CHOSEN_RETRIES_FROM, "retry_after, counts and pause")
     return _settled(await call.service.propose(command))
 
 

@@ -7,8 +7,9 @@ from typing import Annotated, Literal, TypedDict
 from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import (
+    PAUSED_TENANTS_MAX,
     GetLimit,
     LimitView,
     ListLimits,
@@ -16,18 +17,27 @@ from quorate.cluster.state_machine.flow_control.queries import (
 )
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import owners
 from quorate.gateway.resources.flow_control import ShownRate, check_maximum, check_rate, shown_rate
 from quorate.gateway.resources.owners import ShownOwners
-from quorate.gateway.schema import field_types, metrics, queries
+from quorate.gateway.resources.task_options import check_tenant
+from quorate.gateway.schema import field_types, metrics, queries, timestamps
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.queries import READING, PageRequest, Reading
-from quorate.gateway.schema.resource import ALL_QUEUES, OWN_QUEUES, PATH_NAME, Feature, Resource
-from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count
-from quorate.gateway.schema.responses import Count, Cursor, Id, Reply, SuccessResponse
+from quorate.gateway.schema.resource import (
+    ALL_QUEUES,
+    OWN_QUEUES,
+    PATH_NAME,
+    Feature,
+    Resource,
+    members_of,
+)
+from quorate.gateway.schema.response_sizes import AROUND_BYTES_MAX, fitting_count, text_bytes_max
+from quorate.gateway.schema.responses import Count, Cursor, Id, Reply, SuccessResponse, Time
 from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
@@ -35,6 +45,7 @@ from quorate.gateway.server.service import Service
 resource = Resource("/limits", key=PATH_NAME, since=Feature("limits", FLOW_CONTROL_FROM))
 
 MEASURED_MAX = 100  # Only the first 100 limits, sorted by name, have metrics.
+_TIME_BYTES_MAX = 32
 PAGING = queries.paging_by_name("l")
 
 CONCURRENCY = Field(
@@ -67,6 +78,7 @@ SETTINGS = Shape(
         ]
     },
 )
+TENANT = Field("tenant", check_tenant, "End only the pause of this tenant.")
 
 
 def _command_of(body: Body) -> SetLimit:
@@ -88,6 +100,17 @@ class LimitResponse(TypedDict):
     rate: ShownRate | None
     per: Literal["tenant"] | None
     in_use: Annotated[Count, "Units of this limit that running tasks use, summed over all tenants."]
+    paused_until: Annotated[
+        Time | None,
+        "The end of the pause that a handler has asked for. With `per`, this is the pause of the "
+        "tasks without a tenant.",
+    ]
+    paused_tenants: Annotated[
+        dict[str, Time],
+        f"With `per`: the first {PAUSED_TENANTS_MAX} paused tenants by name, and the end of each "
+        "pause. Empty for a token that is limited to queues.",
+    ]
+    pauses: Annotated[Count, "Number of pauses: 1 at most, or with `per` 1 for each tenant."]
     owners: ShownOwners
 
 
@@ -112,7 +135,7 @@ class LimitPageResponse(TypedDict):
 async def list_limits(call: Call, page: PageRequest[str]) -> Reply[LimitPageResponse]:
     """List the limits."""
     answered = await call.service.read(ListLimits(page.limit, page.cursor), page.reading)
-    sizes = (AROUND_BYTES_MAX + owners.bytes_max(view.owners) for view in answered.value.limits)
+    sizes = map(_bytes_max, answered.value.limits)
     if (count := fitting_count(sizes)) < len(answered.value.limits):
         answered = await call.service.read(ListLimits(count, page.cursor), page.reading)
     uses = (await call.service.read_after(ListUnknownLimits(), answered.index)).value
@@ -177,6 +200,23 @@ async def delete_limit(call: Call, name: str) -> Reply[SuccessResponse]:
 
 @resource.route(
     "POST",
+    "/{name}/resume",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("LimitResumption", TENANT)),
+    problems=["limit_unknown"],
+)
+async def resume_limit(call: Call, name: str, body: Members) -> Reply[LimitResponse]:
+    """End the pauses of a limit now. Tasks that wait for their own retry keep their time."""
+    committed = await call.service.propose(ResumeLimit(name, body.get(TENANT, None)))
+    view = (await call.service.read_after(GetLimit(name), committed.index)).value
+    headers = write_headers(committed)
+    return Reply(_shown(known(view, "limit", name, headers)), headers=headers)
+
+
+@resource.route(
+    "POST",
     "/{name}/disown",
     roles=OPERATE,
     scope=ALL_QUEUES,
@@ -213,16 +253,33 @@ def _metrics(service: Service) -> list[Metric]:
             "limit",
             {use.name: 1 for use in service.replica.machine.answer(ListUnknownLimits())},
         ),
+        metrics.gauges(
+            "limit_pauses",
+            "1 while a handler has paused the limit. For a per-tenant limit, how many tenants are "
+            "paused.",
+            "limit",
+            {limit.name: limit.pauses for limit in limits},
+        ),
     ]
 
 
+def _bytes_max(view: LimitView) -> int:
+    tenants = sum(text_bytes_max(name) + _TIME_BYTES_MAX for name, _ in view.paused_tenants)
+    return AROUND_BYTES_MAX + owners.bytes_max(view.owners) + tenants
+
+
 def _shown(view: LimitView) -> LimitResponse:
-    settings = view.settings
+    settings, caller = view.settings, current_caller()
+    # The tenants may be those of queues that the caller must not see.
+    tenants = () if caller is not None and caller.is_limited else view.paused_tenants
     return {
         "name": view.name,
         "concurrency": settings.concurrency,
         "rate": shown_rate(settings.rate),
         "per": "tenant" if settings.per_tenant else None,
         "in_use": view.in_use,
+        "paused_until": timestamps.written(view.paused_until_ms),
+        "paused_tenants": {name: timestamps.written(until_ms) for name, until_ms in tenants},
+        "pauses": view.pauses,
         "owners": list(view.owners),
     }

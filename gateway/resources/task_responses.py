@@ -5,8 +5,10 @@ The command line imports this module, so it must not import the server.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated, Any, Literal, TypedDict, cast
+
+import msgspec
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import PRIORITY_MAX, UniqueAmong
@@ -30,7 +32,7 @@ from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack
 
 GONE = "gone"  # The status of a task that was removed.
 
-# The reasons why a pending task does not run.
+# The reasons why a pending or snoozed task does not run.
 _REASONS = (
     "paused",
     "worker",
@@ -41,6 +43,7 @@ _REASONS = (
     "rate",
     "free_worker",
     "slot",
+    "snooze",
 )
 _WaitingFor = (
     Annotated[str, one_of(_REASONS)]
@@ -108,7 +111,9 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
         str | None, "Version of the code that ran the task last, if its worker stated it."
     ]
     lease_token: LeaseToken | None
-    progress: object
+    progress: Annotated[object, "What the task's worker reported last."]
+    last_progress: Annotated[object, "The handler's progress, without its checkpoint."]
+    checkpoint: Annotated[object, "The handler's checkpoint, which its next run gets."]
     result: object
     error: str | None
     exceptions: Annotated[
@@ -131,9 +136,24 @@ class BriefTask(TypedDict):
 MovedTaskResponse = Annotated[TaskResponse | BriefTask, Named("MovedTask")]
 
 
+class _Checkpointed(msgspec.Struct, forbid_unknown_fields=True):
+    """The form of `progress` in which workers send a checkpoint. Its values are not decoded."""
+
+    checkpoint: msgspec.Raw
+    progress: msgspec.Raw = msgspec.Raw()
+
+
+_CHECKPOINT_READERS: Mapping[str, Callable[[bytes], _Checkpointed]] = {
+    Format.JSON: msgspec.json.Decoder(_Checkpointed).decode,
+    Format.MSGPACK: msgspec.msgpack.Decoder(_Checkpointed).decode,
+}
+
+
 def shown_task(view: TaskView) -> TaskResponse:
     """A task as clients get it. Fields that do not apply are null, never absent."""
     parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
+    progress = stored(view.progress, view.progress_content_type)
+    last_progress, checkpoint = (None, None) if progress is None else _split(progress)
     return {
         "id": view.id,
         "type": view.type,
@@ -153,7 +173,9 @@ def shown_task(view: TaskView) -> TaskResponse:
         "worker_id": view.worker_id,
         "code_version": view.code_version,
         "lease_token": view.lease_token,
-        "progress": stored(view.progress, view.progress_content_type),
+        "progress": progress,
+        "last_progress": last_progress,
+        "checkpoint": checkpoint,
         "result": stored(view.result, view.result_content_type),
         "error": view.error,
         "exceptions": [_exception(*each) for each in view.exceptions],
@@ -167,6 +189,16 @@ def shown_task(view: TaskView) -> TaskResponse:
 def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:
     """Count how many *tasks*, taken in order, fit into *bytes_max*. One task always fits."""
     return fitting_count(map(_task_bytes_max, tasks), bytes_max)
+
+
+def _split(report: Stored) -> tuple[Stored | None, Stored | None]:
+    """The handler's progress and its checkpoint."""
+    try:
+        both = _CHECKPOINT_READERS[report.content_type](report.payload)
+    except (KeyError, msgspec.DecodeError):
+        return report, None
+    progress = stored(bytes(both.progress) or None, report.content_type)
+    return progress, Stored(bytes(both.checkpoint), report.content_type)
 
 
 def _exception(
@@ -186,7 +218,8 @@ def _exception(
 
 def _task_bytes_max(task: TaskView) -> int:
     exceptions = [description for _, _, description, _ in task.exceptions]
-    stored = (task.payload, task.progress, task.result, *exceptions)
+    # The progress is shown twice: whole, and in its two parts.
+    stored = (task.payload, task.progress, task.progress, task.result, *exceptions)
     return (
         AROUND_BYTES_MAX
         + len(pack((task.spec, task.extras, task.error, task.waiting_detail)))

@@ -1,4 +1,4 @@
-"""`quorate limits`: list the limits that tasks share; set, show or delete one."""
+"""`quorate limits`: list the limits that tasks share; set, show, resume or delete one."""
 
 from __future__ import annotations
 
@@ -28,8 +28,9 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
 
     async def work(client: Client) -> int:
         found = await client.limits()
-        rows = found if wants_json else map(with_rates_in_words, found)
-        print_table(rows, COLUMNS, wants_json=wants_json)
+        rows = found if wants_json else map(_row, found)
+        columns = (*COLUMNS, "paused") if any(each.get("pauses") for each in found) else COLUMNS
+        print_table(rows, columns, wants_json=wants_json)
         return 0
 
     return with_client(url, patience, work)
@@ -90,6 +91,20 @@ def delete(*, name: str, url: str, patience: float, wants_json: bool) -> int:
     return with_client(url, patience, work)
 
 
+@limits.command()
+@click.argument("name")
+@click.option("--tenant", help="End only the pause of this tenant.")
+@client_options
+def resume(*, name: str, tenant: str | None, url: str, patience: float, wants_json: bool) -> int:
+    """End the pauses of the limit NAME that handlers have asked for."""
+
+    async def work(client: Client) -> int:
+        _print(await client.resume_limit(name, tenant=tenant), wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
 def add_burst(settings: Object, rate_name: str, burst_name: str) -> None:
     """Move the burst option from the top level of *settings* into the rate setting."""
     burst = settings.pop(burst_name, None)
@@ -107,6 +122,17 @@ def with_rates_in_words(settings: Object) -> Object:
         name: _in_words(value) if name in ("rate", "tenant_rate") and value else value
         for name, value in settings.items()
     }
+
+
+def _row(limit: Object) -> Object:
+    pauses = limit.get("pauses")  # Nodes that run an older version do not send it.
+    if not pauses:
+        paused = None
+    elif limit["per"] is None:
+        paused = f"until {limit['paused_until']}"
+    else:
+        paused = "for 1 tenant" if pauses == 1 else f"for {pauses} tenants"
+    return with_rates_in_words(limit) | {"paused": paused}
 
 
 def _in_words(of_rate: Object) -> str:

@@ -74,6 +74,8 @@ async def _reason(client: Client, task: Object) -> str:
             return f"queue {task['queue']!r} is paused" if is_paused else "all workers are busy"
         case "scheduled", _:
             return f"the task is scheduled for {task['run_at']}"
+        case "retrying", "snooze":
+            return f"the task runs again at {task['retry_at']}; {task['waiting_detail']}"
         case "retrying", _:
             return f"the task will be retried at {task['retry_at']} after error {task['error']!r}"
         case "processing", _:

@@ -127,7 +127,8 @@ def _errors(stored: Stored) -> list[TaskError]:
     ]
     status, reason = stored["status"], stored["error"] or ""
     is_shown = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]
-    if status in _ERRORS or (status in {"retrying", "failed"} and not is_shown):
+    has_failed = status in {"retrying", "failed"} and stored.get("waiting_for") != "snooze"
+    if status in _ERRORS or (has_failed and not is_shown):
         path = _ERRORS.get(status, "quorate.TaskFailed")
         errors.append(TaskError(exception_class_path=path, traceback=reason))
     return errors

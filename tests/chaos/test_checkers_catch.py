@@ -59,6 +59,7 @@ _UNOWNED = "the history does not record owners"
 _UNREPAIRED = "no row tells whether a damaged file was found and replaced"
 _UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
+_UNCHOSEN = "the history does not record origins, or the retries that handlers choose"
 UNSEEN = {
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
@@ -161,6 +162,15 @@ UNSEEN = {
     "truncate-without-conflict": _RARE,
     "unique-tasks-repeated": _UNLIMITED,
     "units-not-saved": _UNLIMITED,
+    "chosen-delays-ignored": _UNCHOSEN,
+    "origins-compared": _UNCHOSEN,
+    "others-limits-paused": _UNCHOSEN,
+    "paused-limits-served": _UNCHOSEN,
+    "pauses-lost-in-snapshots": _UNCHOSEN,
+    "pauses-not-resumed": _UNCHOSEN,
+    "snoozes-are-failures": _UNCHOSEN,
+    "snoozes-use-attempts": _UNCHOSEN,
+    "wrong-tenant-paused": _UNCHOSEN,
     "unstarted-is-an-attempt": "no row tells whether a run started",
     "votes-of-another-term": _NOT_YET,
     "wiped-disk-votes": _NOT_YET,

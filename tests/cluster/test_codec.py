@@ -13,7 +13,12 @@ from quorate.cluster.state_machine.commands import (
     Signed,
     Tick,
 )
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import (
+    DeleteLimit,
+    ResumeLimit,
+    SetLimit,
+    SetQueue,
+)
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
@@ -144,6 +149,7 @@ WRITTEN = {
         "l", LimitSettings(1), owners=("m",), only_if_missing=True
     ): "9621a16c9301c0c2a764656661756c7491a16dc3",
     Disown(Kind.LIMIT, "l", ("m",)): "952fa56c696d6974a16c91a16da764656661756c74",
+    ResumeLimit("l", "t"): "9428a16ca174a764656661756c74",
     DeleteLimit("l"): "9322a16ca764656661756c74",
     Submit(
         (KEYED,)
@@ -187,6 +193,9 @@ WRITTEN = {
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",
     Fail("a", 1, "broken", started=False): "9707a16101a662726f6b656ec3a764656661756c74c2",
     Fail("a", 1, "broken", exception=b"e"): "9807a16101a662726f6b656ec3a764656661756c74c3c40165",
+    Fail(
+        "a", 1, "broken", retry_after_ms=5, counts=False, pause="l"
+    ): "9b07a16101a662726f6b656ec3a764656661756c74c3c005c2a16c",
 }
 
 

@@ -14,6 +14,7 @@ from quorate.chaos.simulation.bugs import (
     queues,
     raft,
     replica,
+    retries,
     schedules,
 )
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
@@ -27,6 +28,7 @@ SOURCES = (  # Importing these modules fills the catalogue.
     raft,
     replica,
     queues,
+    retries,
     schedules,
 )
 

@@ -156,8 +156,8 @@ def _options_lost_in_snapshots(stack: ExitStack) -> None:
 )
 def _unstarted_is_an_attempt(stack: ExitStack) -> None:
     def make(_original: Any) -> Any:
-        def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | None) -> None:
-            outcomes.fail_attempt(state, task, error, may_retry=True, worker_id=worker_id)
+        def fail_unstarted(state: State, task: Task, error: str, **named: Any) -> None:
+            outcomes.fail_attempt(state, task, error, may_retry=True, **named)
 
         return fail_unstarted
 

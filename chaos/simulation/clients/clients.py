@@ -57,6 +57,8 @@ ALL_LEFT_OUT = (1 << len(TypeOptions._fields[1:])) - 1
 class Client(Caller):
     """A client process that records its requests and the newest log index that it has seen."""
 
+    chosen_retries = 0.0  # See `Plan`.
+
     def __init__(
         self,
         world: World,
@@ -183,17 +185,17 @@ class Submitter(Client):
 
     async def _send(self, tasks: tuple[NewTask, ...]) -> None:
         await self.write_until_known(
-            lambda tag: Submit(
-                tuple(
-                    task._replace(extras=(task.extras or NO_EXTRAS)._replace(submitted_by=tag))
-                    for task in tasks
-                )
-            )
+            lambda tag: Submit(tuple(self._tagged(task, tag) for task in tasks))
         )
         if self.dice.random() < 0.1:
             await self.read(
                 GetTask(tasks[0].id), kind=self.dice.choice((RequestKind.READ, RequestKind.STALE))
             )
+
+    def _tagged(self, task: NewTask, tag: str) -> NewTask:
+        origin = tag if self.chosen_retries and self.knows(4) else None
+        extras = (task.extras or NO_EXTRAS)._replace(submitted_by=tag, origin=origin)
+        return task._replace(extras=extras)
 
     def _new_task(self) -> NewTask:
         self._tasks += 1

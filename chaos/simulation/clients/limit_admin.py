@@ -11,7 +11,13 @@ from typing import Any
 from quorate.chaos.simulation.clients.clients import LIMITS, QUEUES, TENANTS, Client
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.changes import FLOW_CONTROL_FROM
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import (
+    DeleteLimit,
+    ResumeLimit,
+    SetLimit,
+    SetQueue,
+)
+from quorate.cluster.state_machine.flow_control.pauses import PAUSES_FROM
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_QUEUE,
     Idempotency,
@@ -48,6 +54,8 @@ class LimitAdmin(Client):
             name, queue = self.dice.choice(LIMITS), self.dice.choice(QUEUES)
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
             await self._send(self.dice.choice((*commands * 4, DeleteLimit(name))))
+            if self.chosen_retries and self.knows(PAUSES_FROM):
+                await self._send(ResumeLimit(self.dice.choice(LIMITS), self.dice.choice(TENANTS)))
 
     async def _choose_names(self) -> None:
         while not self.knows(SCOPES_FROM):

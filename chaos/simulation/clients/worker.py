@@ -6,7 +6,14 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
-from quorate.chaos.simulation.clients.clients import DEADLY, LONG_DEADLY, QUEUES, TYPES, Client
+from quorate.chaos.simulation.clients.clients import (
+    DEADLY,
+    LIMITS,
+    LONG_DEADLY,
+    QUEUES,
+    TYPES,
+    Client,
+)
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.chaos.simulation.hosts.clock import dice
 from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -152,6 +159,9 @@ class Worker(Client):
     async def _finish(self, lease: Lease) -> None:
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
+        if self.chosen_retries and self.knows(4) and self.dice.random() < self.chosen_retries:
+            await self._choose_retry(lease)
+            return
         chance = self.dice.random()
         if chance < 0.1:
             if lease.timeout_ms is not None and self.knows(4):
@@ -173,6 +183,20 @@ class Worker(Client):
             )
         else:
             await self._complete(lease)
+
+    async def _choose_retry(self, lease: Lease) -> None:
+        """Ask for a retry. If the limit cannot be paused, ask again without the pause."""
+        chosen = partial(
+            Fail,
+            lease.task_id,
+            lease.token,
+            retry_after_ms=self.dice.choice((None, 0, 700, 2_500)),
+            counts=self.dice.random() < 0.3,
+        )
+        pause = self.dice.choice((None, LIMITS[0], *LIMITS))
+        attempt = await self.write_until_known(partial(chosen, pause=pause))
+        if isinstance(attempt.value, Refused) and pause is not None:
+            await self.write_until_known(chosen)
 
     async def _complete(self, lease: Lease) -> None:
         await self.write_until_known(lambda tag: Complete(lease.task_id, lease.token, tag.encode()))

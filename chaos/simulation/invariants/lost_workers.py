@@ -29,7 +29,7 @@ _BLAMED = ("the worker was lost", "its worker was lost")
 # These errors are not reported by a worker, so they do not prove that the worker survived the task.
 # A task that is suspected of killing workers therefore stays suspected.
 _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
-_ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "released")
+_ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "snoozed", "released")
 
 
 class Losses:

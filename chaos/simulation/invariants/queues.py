@@ -15,6 +15,7 @@ from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
 from quorate.chaos.simulation.invariants.owners import OwnerPromises
+from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
 from quorate.chaos.simulation.invariants.type_options import TypePromises
@@ -133,6 +134,7 @@ class Promises:
         self._types = TypePromises(machine)
         self._schedules = SchedulePromises(machine)
         self._flow = FlowPromises(machine)
+        self._retries = RetryPromises(machine)
         self._tenants = TenantTurns(machine)
         self._owners = OwnerPromises(machine)
 
@@ -155,6 +157,7 @@ class Promises:
         yield from self._types.after(answered, events)
         yield from self._schedules.after(answered, events)
         yield from self._flow.after(answered, events)
+        yield from self._retries.after(answered, events)
         yield from self._tenants.after(events)
         yield from self._owners.after(answered)
         entry = _Entry.of(answered)

@@ -27,7 +27,16 @@ _LOST = "worker lost"
 _BLAMED = "the worker was lost"
 # After these errors, a task's losses are still in a row: no worker has reported on it.
 _NO_REPORT = ("not delivered", "worker left", _LOST)
-_ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "released", "removed")
+_ENDS = (
+    "completed",
+    "failed",
+    "cancelled",
+    "expired",
+    "retrying",
+    "snoozed",
+    "released",
+    "removed",
+)
 
 
 @dataclass(slots=True)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     SetLimit,
@@ -158,7 +159,10 @@ def _replace_limit(
         limit.owners = known.owners
     flow.add(limit)
     if known is not None and known.settings.per_tenant == limit.settings.per_tenant:
+        limit.pauses = known.pauses
         _keep_rates(state, known.limiters, limit.limiter)
+    elif known is not None:
+        pauses.drop_all(state, known)
     for spec in _running(state, command.namespace):
         for name, share in spec.limits:
             if name == command.name:
@@ -183,6 +187,7 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     if limit is None:
         return unknown(command.name)
     state.flow.remove(limit)
+    pauses.drop_all(state, limit)
     _ask_again(state, key)
     state.happened_to_cluster("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)

@@ -1,6 +1,6 @@
 """The commands that change limits and the settings of queues.
 
-All of them were added in state machine version 3.
+They were added in state machine version 3, unless they name another.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.commands import Command, Noted, Refused
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 
@@ -53,4 +53,14 @@ class DeleteLimit(Command[SettingsChanged | Refused]):
 
     op: ClassVar[str] = "delete_limit"
     name: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class ResumeLimit(Command[Noted | Refused]):
+    """End the pause of one tenant, or all pauses of a limit. Since state machine version 4."""
+
+    op: ClassVar[str] = "resume_limit"
+    name: str
+    tenant: str | None = None
     namespace: str = DEFAULT_NAMESPACE

@@ -6,8 +6,10 @@ They follow the conventions in `state_machine/queries.py`.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from heapq import nsmallest
 from typing import NamedTuple
 
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.limit_registry import Limit
@@ -20,6 +22,7 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 
 UNKNOWN_SHOWN_MS = 600_000  # How long an unknown limit is listed after its last task has started.
+PAUSED_TENANTS_MAX = 20  # How many paused tenants the view of a limit names.
 
 
 class LimitView(NamedTuple):
@@ -29,6 +32,10 @@ class LimitView(NamedTuple):
     settings: LimitSettings
     in_use: int  # The units that running tasks use, added up over all tenants.
     owners: tuple[str, ...] = ()
+    pauses: int = 0  # How many pauses the limit has: 1 at most, unless it is per tenant.
+    # The end of the pause that concerns no single tenant, in calendar time.
+    paused_until_ms: int | None = None
+    paused_tenants: tuple[tuple[str, int], ...] = ()  # The first by name, with the end of each.
 
 
 class LimitPage(NamedTuple):
@@ -97,7 +104,7 @@ def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, 
 def get(state: State, query: GetLimit) -> LimitView | None:
     """The limit, if it is set."""
     limit = state.flow.by_key.get((query.namespace, query.name))
-    return None if limit is None else _view(limit)
+    return None if limit is None else _view(state, limit)
 
 
 @answers(ListLimits, scope=no_queue, hides=Hides.NOTHING)
@@ -111,10 +118,20 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
         if len(found) == query.limit:
             is_more = True
             break
-        found.append(_view(limit))
+        found.append(_view(state, limit))
     return LimitPage(tuple(found), found[-1].name if is_more else None)
 
 
-def _view(limit: Limit) -> LimitView:
+def _view(state: State, limit: Limit) -> LimitView:
     in_use = sum([limiter.used for limiter in limit.limiters.values()])
-    return LimitView(limit.key[1], limit.settings, in_use, owners=limit.owners)
+    tenants = nsmallest(PAUSED_TENANTS_MAX, filter(None, limit.pauses))
+    ends = [calendar.date_ms(state, limit.pauses[tenant].until_ms) for tenant in tenants]
+    return LimitView(
+        limit.key[1],
+        limit.settings,
+        in_use,
+        owners=limit.owners,
+        pauses=len(limit.pauses),
+        paused_until_ms=calendar.date_ms(state, limit.paused_until_ms(None)),
+        paused_tenants=tuple(zip(tenants, ends, strict=True)),
+    )

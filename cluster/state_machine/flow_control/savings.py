@@ -7,8 +7,8 @@ cannot deadlock: when no task runs, every limit has room, and one of them starts
 
 Saved units are idle, so they are saved only where a task could starve:
 
-- The saver must be able to run: its queue is not paused, a worker serves it, and it fits into its
-  limits. Unless it needs several units, such a worker must also have a free slot.
+- The saver must be able to run: its queue and its limits are not paused, a worker serves it, and it
+  fits into its limits. Unless it needs several units, such a worker must also have a free slot.
 - Each other limit that blocks the saver must have been taken last by a task behind it. A task that
   merely waits for its turn at one limit saves nothing at the others.
 - A start that a rate allows is lost if nobody uses it. So a rate is saved only when the saver has
@@ -154,6 +154,8 @@ def _may_save(state: State, saver: Task, sub_queue: SubQueue, saved: Limiter) ->
     """Whether *saver* can run, and only tasks behind it keep it from other limiters."""
     for limiter, units in state.flow.limiters_of(saver.spec):
         if limiter.concurrency is not None and units > limiter.concurrency:
+            return False
+        if limiter.paused_until_ms is not None:
             return False
         is_overtaken = limiter.last_sort_key is not None and limiter.last_sort_key > saver.sort_key
         if not (limiter is saved or is_overtaken or limiter.admits(units, state.flow.now_ms)):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.overrun_records import Overruns
@@ -28,13 +28,23 @@ Limiters = tuple[tuple[Limiter, int], ...]
 UNKNOWN_USES_MAX: Final = 100
 
 _by_key = attrgetter("key")
+_by_end = attrgetter("until_ms", "namespace", "name", "tenant")
 by_timer = attrgetter("timer")
+
+
+class Pause(NamedTuple):
+    """No task starts under a limit until a time. Pauses sort in the order in which they end."""
+
+    until_ms: int  # Wall time.
+    namespace: str
+    name: str
+    tenant: str  # "" for a limit that all tenants share, and for the tasks without a tenant.
 
 
 class Limit:
     """A named concurrency or rate limit that an operator has defined."""
 
-    __slots__ = ("key", "limiters", "owners", "settings")
+    __slots__ = ("key", "limiters", "owners", "pauses", "settings")
 
     def __init__(self, key: LimitKey, settings: LimitSettings) -> None:
         self.key = key
@@ -43,6 +53,12 @@ class Limit:
         # If each tenant has a separate limit, this maps each tenant to its limiter. Otherwise there
         # is one limiter, stored under the key None.
         self.limiters: dict[str | None, Limiter] = {}
+        self.pauses: dict[str | None, Pause] = {}  # With the same keys as `limiters`.
+
+    def paused_until_ms(self, owner: str | None) -> int | None:
+        """When the pause of the limiter that is stored under *owner* ends, if it has one."""
+        pause = self.pauses.get(owner)
+        return None if pause is None else pause.until_ms
 
     def limiter(self, tenant: str | None) -> Limiter:
         """The limiter that enforces this limit for the tasks of *tenant*."""
@@ -54,6 +70,8 @@ class Limit:
         key = ("limit", *self.key, owner or "")
         siblings = self.limiters if settings.per_tenant else None
         limiter = Limiter(key, settings.concurrency, settings.rate, siblings, owner)
+        if self.pauses:
+            limiter.paused_until_ms = self.paused_until_ms(owner)
         if siblings is None:
             self.limiters[None] = limiter
         return limiter
@@ -67,6 +85,7 @@ class FlowControl:
         "listing",
         "now_ms",
         "overruns",
+        "pauses",
         "postponed",
         "sub_queues",
         "timers",
@@ -90,6 +109,7 @@ class FlowControl:
         # limit and queue: its id, its type and the cluster time. This serves only for warnings. No
         # rule reads it, and snapshots do not have it.
         self.unknown_uses: dict[tuple[str, str, str], tuple[str, str, int]] = {}
+        self.pauses: Ordered[Pause] = Ordered(_by_end)  # Of all limits.
         self.now_ms = 0  # The cluster time of the newest entry.
         # Incremented when a limit is added, or a limiter is removed or replaced. This invalidates
         # the cache of `limiters_of`.

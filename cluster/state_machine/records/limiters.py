@@ -1,8 +1,8 @@
 """Limiters, which enforce concurrency and rate limits by holding back pending tasks.
 
 A limiter is a counting semaphore combined with a rate limit. Each running task uses some of the
-limiter's units (the task's *share*). The limiter is *open* for a task if enough units are free and
-the rate limit allows another task to start.
+limiter's units (the task's *share*). The limiter is *open* for a task if enough units are free, the
+rate limit allows another task to start, and the limiter is not paused.
 
 A `Waiter` is a group of pending tasks that need the same limiters. While one of these limiters is
 closed, the scheduler skips the whole group.
@@ -65,6 +65,7 @@ class Limiter:
         "key",
         "largest",
         "last_sort_key",
+        "paused_until_ms",
         "rate",
         "siblings",
         "tenant",
@@ -95,6 +96,7 @@ class Limiter:
         self.largest = 1  # The highest number of units that one waiting task has ever needed.
         # The sort key of the task that started last: see `savings.py`.
         self.last_sort_key: int | None = None
+        self.paused_until_ms: int | None = None  # Wall time. `pauses.py` sets and clears it.
         self.timer: tuple[int, LimiterKey] | None = (
             None  # When the rate limit lets the limiter reopen.
         )
@@ -129,6 +131,8 @@ class Limiter:
 
     def admits(self, share: int, now_ms: int) -> bool:
         """Whether a task that needs *share* units may start now."""
+        if self.paused_until_ms is not None:
+            return False
         return self.has_room(share) and (self.rate is None or self.opens_ms() <= now_ms)
 
     def has_room(self, share: int) -> bool:

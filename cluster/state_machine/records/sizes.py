@@ -54,6 +54,7 @@ LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenan
 # Size of one entry in `Worker.leases`. The other data of a lease is included in `RUN_BYTES`.
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
+PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
 
 # A task with an empty payload and no optional fields.
 _PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES

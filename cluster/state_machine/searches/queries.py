@@ -62,7 +62,7 @@ class TaskView(NamedTuple):
     result_content_type: str | None
     error: str | None
     cancel_requested: bool
-    waiting_for: str | None  # Why a pending task is not leased yet: see `waiting.py`.
+    waiting_for: str | None  # Why the task is not leased yet: see `waiting.py`.
     waiting_detail: str | None
     exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
     code_version: str | None = None  # The version of the code that ran the task last.

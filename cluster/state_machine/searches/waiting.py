@@ -1,11 +1,12 @@
-"""Explains why a pending task is not running yet, with a reason code and a readable message."""
+"""Explains why a task is not running yet, with a reason code and a readable message."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savings
-from quorate.cluster.state_machine.model import PENDING, TaskStatus
+from quorate.cluster.state_machine.model import PENDING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
@@ -15,7 +16,7 @@ from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 
 
 class Waiting(NamedTuple):
-    """What a task waits for. Both fields are None if the task is not pending."""
+    """What a task waits for. Both fields are None unless the task is pending or snoozed."""
 
     reason: str | None = None
     detail: str | None = None
@@ -28,10 +29,11 @@ def waiting(state: State, task: Task) -> Waiting:
     """Return the first reason that explains why *task* is waiting.
 
     The reason is one of `paused`, `worker`, `key`, `earlier_run`, `limit:NAME`, `queue`, `tenant`,
-    `rate`, `free_worker` or `slot`.
+    `rate`, `free_worker` or `slot` for a pending task, and `snooze` for a task that is retried
+    without having failed.
     """
     if task.status is not PENDING:
-        return _FOR_NOTHING
+        return _for_retry(task) if task.status is RETRYING else _FOR_NOTHING
     spec = task.spec
     if spec.queue_record.is_paused:
         return Waiting("paused", f"the queue {spec.queue} is paused")
@@ -47,10 +49,19 @@ def waiting(state: State, task: Task) -> Waiting:
     return (
         _for_overrun(task)
         or _for_key(task)
+        or _for_pause(state, spec)
         or _for_limiter(state, spec)
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
+
+
+def _for_retry(task: Task) -> Waiting:
+    assert task.run is not None, "a retrying task must have a Run record"
+    kind, why = event_history.newest(task.run.timeline)
+    if kind != "snoozed":
+        return _FOR_NOTHING
+    return Waiting("snooze", "its handler asked to run again later" + (f": {why}" if why else ""))
 
 
 def _for_overrun(task: Task) -> Waiting | None:
@@ -74,6 +85,22 @@ def _for_key(task: Task) -> Waiting | None:
     if owner.status is TaskStatus.FAILED:
         detail += " until it is retried or deleted"
     return Waiting("key", detail)
+
+
+def _for_pause(state: State, spec: SharedSpec) -> Waiting | None:
+    """Return the paused limit that is resumed last."""
+    paused = [
+        (limiter.paused_until_ms, limiter.key)
+        for limiter, _ in state.flow.limiters_of(spec)
+        if limiter.paused_until_ms is not None
+    ]
+    if not paused:
+        return None
+    until_ms, (_, _, name, tenant) = max(paused)
+    seconds = max(0, -(-(until_ms - state.now.wall_ms) // 1_000))
+    whose = f" of the tenant {tenant}" if tenant else ""
+    detail = f"a handler has paused the limit {name}{whose} for {seconds} s more"
+    return Waiting(f"limit:{name}", detail)
 
 
 def _for_limiter(state: State, spec: SharedSpec) -> Waiting | None:

@@ -120,6 +120,17 @@ class Fail(Command[Accepted | Refused]):
     started: bool = field(default=True, metadata={"since": 3})
     # The description of the handler's exception.
     exception: bytes | None = field(default=None, metadata={"since": 3})
+    # The delay before the next run, instead of the task's backoff.
+    retry_after_ms: int | None = field(default=None, metadata={"since": 4})
+    # If false, the task is *snoozed*: the run uses no attempt and is no failure.
+    counts: bool = field(default=True, metadata={"since": 4})
+    # One of the task's limits, under which no task starts during that delay.
+    pause: str | None = field(default=None, metadata={"since": 4})
+
+    @property
+    def chooses_retry(self) -> bool:
+        """Whether a field of state machine version 4 is set."""
+        return self.retry_after_ms is not None or not self.counts or self.pause is not None
 
 
 @dataclass(frozen=True, slots=True)

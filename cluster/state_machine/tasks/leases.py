@@ -219,6 +219,10 @@ def lease_of(task: Task, token: int) -> Lease:
         len(run.unstarted_by),
         None if spec.schedule is None else task.run_at_ms,
         None if extras.traceparent is None else _waited_ms(task, run),
+        run.deliveries,
+        spec.policy.max_attempts,
+        spec.tenant,
+        extras.key,
     )
     return _new(Lease, values)
 

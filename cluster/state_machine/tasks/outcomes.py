@@ -10,6 +10,7 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
@@ -44,6 +45,8 @@ from quorate.cluster.state_machine.tasks.commands import (
 BATCHES_FROM: Final = 3  # The first state machine version that has `CompleteBatch`.
 # The first state machine version in which a failed start does not count as an attempt.
 UNSTARTED_RETRIED_FROM: Final = 3
+# The first state machine version in which a worker can choose when a task runs again.
+CHOSEN_RETRIES_FROM: Final = 4
 # The maximum number of consecutive failed starts. With `UNSTARTED_BACKOFF`, these tries are spread
 # over ten minutes, so a task survives a rolling deployment of new worker code.
 UNSTARTED_MAX: Final = 16
@@ -51,12 +54,18 @@ UNSTARTED_BACKOFF: Final = Backoff(initial_ms=1_000, max_ms=60_000, jitter_thous
 
 
 def fail_attempt(
-    state: State, task: Task, error: str, *, may_retry: bool, worker_id: str | None
+    state: State,
+    task: Task,
+    error: str,
+    *,
+    may_retry: bool,
+    worker_id: str | None,
+    chosen_ms: int | None = None,
 ) -> None:
     """Count a failed run, and retry the task or make it a dead letter.
 
     The run's lease must already have ended. If cancellation was requested, the task is cancelled
-    and the run is not counted.
+    and the run is not counted. *chosen_ms* replaces the task's backoff.
     """
     run = transitions.run_of(state, task)
     suspects.forget_losses(run)
@@ -79,11 +88,39 @@ def fail_attempt(
         )
         return
 
-    delay_ms = backoff_ms(task.spec.policy.backoff, task_id=task.id, attempt=run.attempts)
-    _retry_after(state, task, delay_ms, error, worker_id=worker_id, attempt=run.attempts)
+    transitions.set_error(state, run, error)
+    _retry_after(state, task, _delay_ms(task, run.attempts, chosen_ms))
+    state.happened("retrying", task, worker_id, run.attempts, error)
 
 
-def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | None) -> None:
+def snooze(
+    state: State, task: Task, why: str, *, worker_id: str | None, chosen_ms: int | None
+) -> None:
+    """Run the task again later, because its handler has asked for that.
+
+    The run is no failure: it changes neither the task's attempts and error, nor any count of
+    failures. Only the task's TTL limits how often this happens.
+    """
+    run = transitions.run_of(state, task)
+    suspects.forget_losses(run)
+    if run.cancel_requested:
+        transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id)
+        return
+    forget_unstarted(state, run)
+    _retry_after(state, task, _delay_ms(task, run.attempts + 1, chosen_ms))
+    state.happened("snoozed", task, worker_id, run.attempts + 1, why)
+
+
+def _delay_ms(task: Task, attempt: int, chosen_ms: int | None) -> int:
+    """The time from the end of a run of this *attempt* until the next run."""
+    if chosen_ms is not None:
+        return chosen_ms
+    return backoff_ms(task.spec.policy.backoff, task_id=task.id, attempt=attempt)
+
+
+def fail_unstarted(
+    state: State, task: Task, error: str, *, worker_id: str | None, chosen_ms: int | None
+) -> None:
     """Retry a task that could not start because it is incompatible with the worker's code.
 
     For the retry, `scheduler.py` prefers other workers, because they may run a different version of
@@ -104,8 +141,10 @@ def fail_unstarted(state: State, task: Task, error: str, *, worker_id: str | Non
         error = f"workers have tried {times} times to start the task; last error: {error}"
         transitions.finish(state, task, TaskStatus.FAILED, worker_id, attempt, error)
         return
+    transitions.set_error(state, run, error)
     delay_ms = backoff_ms(UNSTARTED_BACKOFF, task_id=task.id, attempt=times)
-    _retry_after(state, task, delay_ms, error, worker_id=worker_id, attempt=attempt)
+    _retry_after(state, task, delay_ms if chosen_ms is None else chosen_ms)
+    state.happened("retrying", task, worker_id, attempt, error)
 
 
 def forget_unstarted(state: State, run: Run) -> None:
@@ -114,16 +153,12 @@ def forget_unstarted(state: State, run: Run) -> None:
     run.unstarted_by = ()
 
 
-def _retry_after(
-    state: State, task: Task, delay_ms: int, error: str, *, worker_id: str | None, attempt: int
-) -> None:
+def _retry_after(state: State, task: Task, delay_ms: int) -> None:
     run = transitions.run_of(state, task)
-    transitions.set_error(state, run, error)
     run.worker_id = None
     run.retry_at_ms = state.now.wall_ms + delay_ms
     transitions.move(state, task, TaskStatus.RETRYING)
     run.is_suspect = False
-    state.happened("retrying", task, worker_id=worker_id, attempt=attempt, error=error)
 
 
 _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its constructor.
@@ -197,7 +232,13 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
 
 @handles(Fail, code=7, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields, is_signed=False)
 def fail(state: State, command: Fail) -> Accepted | Refused:
-    """Count the failure, unless a newer lease has superseded the token."""
+    """Count the failure or snooze the task, unless a newer lease has superseded the token.
+
+    Refused: LIMIT_UNUSED and LIMIT_UNKNOWN if the limit cannot be paused. The lease then goes on.
+    """
+    if state.machine_version < CHOSEN_RETRIES_FROM and command.chooses_retry:
+        detail = f"a chosen retry needs version {CHOSEN_RETRIES_FROM} of the cluster's rules"
+        return Refused(Refusal.UPGRADE_PENDING, detail)
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return _too_large("error", command.task_id, len(command.error))
@@ -211,15 +252,28 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     if run is None:
         return leases.lost(task, token)
 
-    worker_id = _end_run(state, task, run)
-    error = command.error
-    if command.exception is not None and state.machine_version >= exceptions.KEPT_FROM:
-        exceptions.keep(state, run, token, command.exception)
-    if not command.started and state.machine_version >= UNSTARTED_RETRIED_FROM:
-        fail_unstarted(state, task, error, worker_id=worker_id)
-    else:
-        fail_attempt(state, task, error, may_retry=command.retry, worker_id=worker_id)
+    if command.pause is not None:
+        delay_ms = _delay_ms(task, run.attempts + 1, command.retry_after_ms)
+        if refused := pauses.begin(state, task, command.pause, delay_ms):
+            return refused
+    _accept_failure(state, task, run, command)
     return Accepted(task.id, task.status)
+
+
+def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
+    worker_id = _end_run(state, task, run)
+    error, chosen_ms = command.error, command.retry_after_ms
+    if not command.counts:
+        snooze(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
+        return
+    if command.exception is not None and state.machine_version >= exceptions.KEPT_FROM:
+        exceptions.keep(state, run, command.lease_token, command.exception)
+    if not command.started and state.machine_version >= UNSTARTED_RETRIED_FROM:
+        fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
+    else:
+        fail_attempt(
+            state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
+        )
 
 
 @handles(

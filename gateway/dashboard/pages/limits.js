@@ -3,7 +3,7 @@
 import { change, part, read } from "../api.js";
 import { ask } from "../ask.js";
 import { h } from "../dom.js";
-import { duration, number } from "../format.js";
+import { counted, duration, number, since } from "../format.js";
 import {
 	actionButton,
 	declaredNote,
@@ -25,6 +25,7 @@ const COLUMNS = {
 	Rate: "n",
 	"": "actions",
 };
+const NAMED = 3; // The most paused tenants to name in a row.
 // What the user may enter in a dialog that changes limits.
 const AT_ONCE = "Maximum running at once (empty: no limit)";
 const STARTS = "Maximum rate, as starts/seconds (empty: no limit)";
@@ -58,14 +59,28 @@ export const limits = {
 };
 
 const cells = (one) => [
-	[one.name, one.owners.map((owner) => h("span.tag.wide", { title: "Declared in" }, owner))],
+	[
+		one.name,
+		one.owners.map((owner) => h("span.tag.wide", { title: "Declared in" }, owner)),
+		one.pauses > 0 && paused(one),
+	],
 	used(one),
 	one.rate ? [rated(one.rate), one.per && ` for each ${one.per}`] : "–",
 	[
+		one.pauses > 0 && rowButton("Resume", one.name, () => resume(one.name)),
 		rowButton("Change", one.name, () => set(one.name, one)),
 		rowButton("Delete", one.name, () => remove(one)),
 	],
 ];
+
+function paused({ per, pauses, paused_until: until, paused_tenants: tenants }) {
+	const left = (end) => `for ${duration(Math.max(0, -since(end)))} more`;
+	if (!per) return h("span.warn", ` ! paused ${left(until)}`);
+	const named = Object.entries(tenants).map(([name, end]) => `${name} ${left(end)}`);
+	const some = named.slice(0, NAMED).join(", ");
+	const which = some && `: ${some}${pauses > NAMED ? ", …" : ""}`;
+	return h("span.warn", ` ! paused for ${counted(pauses, "tenant", "tenants")}${which}`);
+}
 
 function used({ in_use: count, concurrency: most, per }) {
 	if (most === null) return number(count);
@@ -113,6 +128,14 @@ const create = () =>
 	});
 
 const put = (name, settings) => change("PUT", `limits/${part(name)}`, settings);
+
+const resume = (name) =>
+	ask({
+		question: `Resume ${name}?`,
+		detail: "A handler has paused it. Its waiting tasks will start at once.",
+		run: () => change("POST", `limits/${part(name)}/resume`),
+		done: `${name} is resumed.`,
+	});
 
 const remove = ({ name, owners }) =>
 	ask({

@@ -56,7 +56,8 @@ export const overview = {
 			readIfAny("failed", "tasks", { status: "failed", limit: 1 }),
 			readIfAny("retrying", "tasks", { status: "retrying", limit: SAMPLE }),
 		]);
-		const failing = [...retrying.tasks, ...failed.tasks].sort(byEnd);
+		const retried = retrying.tasks.filter((task) => task.waiting_for !== "snooze");
+		const failing = [...retried, ...failed.tasks].sort(byEnd);
 		const samples = await readSamples(failing);
 		const waiting = active.filter((task) => task.waiting_for && task.waiting_for !== "paused");
 		const stuck = waiting.find((task) => task.waiting_for === "worker") ?? waiting[0];

@@ -33,6 +33,7 @@ const WORDS = {
 	leased: "given to",
 	released: "went back to its queue from",
 	retrying: "failed, will be retried",
+	snoozed: "snoozed, will run again",
 	progress: "reported progress",
 	cancel_requested: "cancellation requested",
 	failed: "failed for good",
@@ -69,7 +70,7 @@ export const task = {
 			),
 			h("p.why", why(one, queue, workers)),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
-			one.status === "processing" && progress(one.progress),
+			one.status === "processing" && progress(one.last_progress),
 			h(
 				"dl.facts",
 				fact("Id", h("code", one.id)),
@@ -193,6 +194,8 @@ function why(one, queue, workers) {
 		case "scheduled":
 			return ["It is not due yet. It runs at ", tried(one.run_at)];
 		case "retrying":
+			if (one.waiting_for === "snooze")
+				return [`It waits, because ${one.waiting_detail}. It runs at `, tried(one.retry_at)];
 			return ["The last attempt failed. The next one is at ", tried(one.retry_at)];
 		case "processing":
 			return one.cancel_requested

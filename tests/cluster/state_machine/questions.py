@@ -77,6 +77,7 @@ TASKS = st.builds(
     policy=POLICIES,
     requires=st.sampled_from([(), (), (), ("gpu",)]),
     meta=st.sampled_from([(), (), (("k", "v"),)]),
+    origin=st.sampled_from([None, None, None, "t0"]),
     idempotency=st.sampled_from(
         [*[None] * 8, Idempotency("k", b"1"), Idempotency("k", b"2"), Idempotency("l", b"1")]
     ),
@@ -141,6 +142,7 @@ FILTERS = st.builds(
     schedule=st.sampled_from([None] * 9 + ["nightly"]),
     tenant=st.sampled_from([None] * 9 + ["acme"]),
     key=st.sampled_from([None] * 9 + ["k"]),
+    origin=st.sampled_from([None] * 9 + ["t0"]),
 )
 ACTIONS = st.builds(
     ActOnTasks,

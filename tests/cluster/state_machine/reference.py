@@ -258,6 +258,10 @@ class Reference(Rules):
         return BatchCompleted(tuple(refused))
 
     def fail(self, command):
+        """No task of this model has limits. `RetryPromises` is the model of pauses."""
+        chosen_ms = command.retry_after_ms
+        if self.version < 4 and (chosen_ms is not None or not command.counts or command.pause):
+            return Refusal.UPGRADE_PENDING
         task = self.tasks.get(command.task_id)
         if task is None:
             return Refusal.TASK_UNKNOWN
@@ -265,12 +269,18 @@ class Reference(Rules):
             return Accepted(task.new.id, task.status, is_duplicate=True)
         if not self.is_open(task, command.lease_token):
             return Refusal.LEASE_LOST
+        if command.pause:
+            return Refusal.LIMIT_UNUSED
         worker = self.workers[task.worker_id] if task.status == "processing" else None
         self.end_run(task, command.lease_token)
-        if command.started or self.version < 3:
+        if not command.counts:
+            self.snooze(task)
+        elif command.started or self.version < 3:
             self.fail_attempt(task, command.error, worker, may_retry=command.retry)
         else:
             self.fail_unstarted(task, command.error, worker)
+        if task.status == "retrying" and chosen_ms is not None:
+            task.retry_ms = self.wall_ms + chosen_ms
         return Accepted(task.new.id, task.status, is_duplicate=False)
 
     def release(self, command):

@@ -199,6 +199,10 @@ class Known:
                     progress_content_type=task.progress[1],
                     argument=spec.argument,
                     failed_starts=len(task.unstarted_by),
+                    deliveries=task.deliveries,
+                    max_attempts=spec.policy.max_attempts,
+                    tenant=spec.tenant,
+                    key=extras.key,
                 )
 
     def is_expired(self, task):

@@ -374,12 +374,21 @@ class Rules(Suspects):
         else:
             self.retry_after(task, min(1_000 * 2 ** (times - 1), 60_000))
 
-    def retry_after(self, task, ms):
+    def snooze(self, task):
+        """Run a task again later, as if this run had not happened."""
+        task.forget_losses()
+        if task.is_to_cancel:
+            self.finish(task, "cancelled")
+            return
+        task.unstarted_by = []
+        self.retry_after(task, task.spec.policy.backoff.initial_ms * 2**task.attempts, "snoozed")
+
+    def retry_after(self, task, ms, kind="retrying"):
         task.status = "retrying"
         task.late = task.worker_id = None
         task.retry_ms = self.wall_ms + ms
         task.is_suspect = False
-        self.tell_of(task, "retrying")
+        self.tell_of(task, kind)
 
     def finish(self, task, status):
         task.status = status
@@ -417,6 +426,7 @@ def matches(task, wanted, offset_ms):
         # The model has no schedules, and its workers state no version of their code.
         and (wanted.code_version, wanted.schedule) == (None, None)
         and (wanted.tenant, wanted.key) == (None, None)  # The model has no tenants or keys.
+        and wanted.origin in (None, (task.new.extras or NO_EXTRAS).origin)
         and is_within(task.created_ms, offset_ms, wanted.created_from_ms, wanted.created_before_ms)
         and is_within(
             task.finished_ms, offset_ms, wanted.finished_from_ms, wanted.finished_before_ms

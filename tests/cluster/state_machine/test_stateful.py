@@ -251,6 +251,16 @@ class Clients(RuleBasedStateMachine):
         self.do(failed)
 
     @precondition(lambda self: self.running())
+    @rule(
+        some=SOME,
+        retry_after_ms=st.sampled_from([None, 0, 700]),
+        counts=st.booleans(),
+        pause=st.sampled_from([None, None, None, "api"]),
+    )
+    def choose_retry(self, some, **chosen):
+        self.do(Fail(*pick(self.running(), some), "later", **chosen))
+
+    @precondition(lambda self: self.running())
     @rule(some=SOME, make=st.sampled_from([Release, partial(Report, progress=b"half")]))
     def say_meanwhile(self, some, make):
         task_id, token = pick(self.running(), some)

@@ -16,7 +16,12 @@ from quorate.cluster.state_machine.commands import (
     Signed,
     Tick,
 )
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import (
+    DeleteLimit,
+    ResumeLimit,
+    SetLimit,
+    SetQueue,
+)
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
@@ -154,6 +159,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (5, Tick()),
         *schedule_draws(rng, index, machine),
         *flow_draws(rng, index, machine),
+        *retry_draws(rng, machine, leases),
     )
     weights = [weight for weight, _ in draws]
     return rng.choices([command for _, command in draws], weights)[0]
@@ -195,6 +201,20 @@ def flow_draws(
 
 def owners_at(index: int, machine: StateMachine) -> tuple[str, ...]:
     return ((), ("shop",), ("mail", "shop"))[index % 3] if machine.version >= 4 else ()
+
+
+def retry_draws(
+    rng: random.Random, machine: StateMachine, leases: list[tuple[str, int]]
+) -> tuple[tuple[int, Command[Any]], ...]:
+    if machine.version < 4:
+        return ()
+    limited = [each for each in leases if machine.state.task("default", each[0]).spec.limits]
+    chosen = {"retry_after_ms": rng.choice((None, 0, 4_000)), "counts": rng.random() < 0.3}
+    return (
+        (1, ResumeLimit("api", rng.choice((None, "a")))),
+        *((3, Fail(*each, "later", **chosen)) for each in leases[:1]),
+        *((40, Fail(*each, "later", pause="api", **chosen)) for each in limited[:1]),
+    )
 
 
 def definition(rng: random.Random, name: str) -> Definition:
@@ -279,5 +299,6 @@ def new_task(rng: random.Random, number: int, machine: StateMachine) -> NewTask:
         policy=policy,
         requires=rng.choice(((), (), ("gpu",))),
         idempotency=rng.choice((None, None, None, Idempotency(f"key{number // 5}", b"body"))),
+        origin="task0" if machine.version >= 4 and number % 5 == 0 else None,
         **(later if machine.version >= 3 else {}),
     )

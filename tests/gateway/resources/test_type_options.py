@@ -24,6 +24,8 @@ from quorate.node.worker.tasks import task
 from tests.gateway.conftest import serve_replica
 from tests.gateway.strangers import stranger
 
+SNOOZE = {"lease_token": 1, "error": "later", "counts": False}
+
 
 @task("greet")
 async def greet(_context: Context, name: str) -> str:
@@ -109,6 +111,8 @@ async def test_a_node_of_the_first_version_is_sent_no_member_that_it_refuses() -
     [
         ("POST", "/tasks", {"type": "pay", "data": 5, "key": "a"}),
         ("POST", "/tasks/batch", {"tasks": [{"type": "pay", "data": 5, "tenant": "a"}]}),
+        ("POST", "/limits/a/resume", None),
+        ("POST", f"/tasks/{'0' * 8}{'-0000' * 3}-{'0' * 12}/fail", SNOOZE),
         ("PUT", "/queues/a", {"max_concurrency": 5}),
         ("PUT", "/limits/a", {"concurrency": 5}),
         ("DELETE", "/limits/a", None),
@@ -129,7 +133,9 @@ async def test_what_former_nodes_cannot_read_is_kept_out_of_the_log(
 
     logged = {command["op"] for entry in entries for command in entry["commands"]}
     assert (status, problem["code"]) == (409, "upgrade_pending")
-    assert not {op for op in logged if op.endswith(("submit", "queue", "limit", "schedule"))}
+    assert not {
+        op for op in logged if op.endswith(("submit", "fail", "queue", "limit", "schedule"))
+    }
 
 
 @pytest.mark.parametrize("replica", [3], indirect=True)

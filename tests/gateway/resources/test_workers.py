@@ -157,6 +157,10 @@ async def test_a_lease_carries_all_that_a_run_needs(
             "progress": None,
             "argument": None,
             "failed_starts": 0,
+            "deliveries": 1,
+            "max_attempts": 4,
+            "tenant": None,
+            "key": None,
             "scheduled_for": None,
         }
     ]

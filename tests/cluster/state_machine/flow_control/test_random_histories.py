@@ -9,8 +9,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
+from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import (
+    DeleteLimit,
+    ResumeLimit,
+    SetLimit,
+    SetQueue,
+)
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.new_task import NewTask, Policy, Unique, UniqueAmong
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
@@ -22,6 +28,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
+    Fail,
     Release,
     RemoveDead,
     Retry,
@@ -81,16 +88,18 @@ class JudgedDriver(FlowDriver):
     After a copy has replaced the state machine, the original must give the same results.
     """
 
-    judge = original = None
+    judge = retries = original = None
 
     def entry(self, *commands):
         self.judge = self.judge or FlowPromises(self.machine)
+        self.retries = self.retries or RetryPromises(self.machine)
         applied = super().entry(*commands)
         if self.original is not None:
             times = {"cluster_time_ms": self.cluster_ms, "wall_time_ms": self.wall_ms}
             assert self.original.apply_entry(commands, index=self.index, term=1, **times) == applied
         answered = list(zip(commands, applied.replies, strict=True))
         assert list(self.judge.after(answered, applied.events)) == []
+        assert list(self.retries.after(answered, applied.events)) == []
         return applied
 
 
@@ -163,8 +172,16 @@ class History:
 
     def finish(self):
         task_id = self.rng.choice(self.driver.running())
-        if self.rng.random() < 0.7:
+        chance = self.rng.random()
+        if chance < 0.5:
             self.driver.complete(task_id)
+        elif chance < 0.8:
+            chosen = {
+                "retry_after_ms": self.rng.choice((None, 0, 500, 7_000)),
+                "counts": self.rng.random() < 0.3,
+                "pause": self.rng.choice((None, "l", "l", "m")),
+            }
+            self.driver.do(Fail(task_id, self.driver.token(task_id), "later", **chosen))
         else:
             self.driver.fail(task_id, retry=self.rng.random() < 0.5)
 
@@ -209,6 +226,7 @@ class History:
                     RemoveDead(task_id),
                     Leave(rng.choice(workers)),
                     PauseQueue(queue),
+                    ResumeLimit("l", rng.choice(TENANTS)),
                     ResumeQueue(queue),
                     ResumeQueue(queue),
                 )
@@ -222,12 +240,14 @@ class History:
         self.driver.original = self.driver.original or self.driver.machine
         self.driver.machine = copy_of(self.driver.machine)
         self.driver.judge.follow(self.driver.machine)
+        self.driver.retries.follow(self.driver.machine)
 
     def savings_do_not_deadlock(self):
-        """Units are saved only while a task runs or a rate recovers."""
+        """Units are saved only while a task runs, also past its timeout, or a rate recovers."""
         state = self.driver.machine.state
         if state.groups.yielded and not state.ready.suspects:
-            assert self.driver.running() or state.flow.timers.first is not None
+            is_running = self.driver.running() or state.flow.overruns.by_token
+            assert is_running or state.flow.timers.first is not None
 
     def nobody_waits_in_vain(self):
         state = self.driver.machine.state
@@ -235,6 +255,8 @@ class History:
             if task.status is not PENDING or (task.run is not None and task.run.is_suspect):
                 continue
             if task.spec.queue_record.is_paused or not self.driver.judge.may_start(task.id):
+                continue
+            if self.driver.retries.is_paused(task.spec.plain):
                 continue
             free = [
                 worker.id

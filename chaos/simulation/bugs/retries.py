@@ -1,0 +1,104 @@
+"""Planted bugs in the retries that handlers choose, and in the origin of tasks."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from dataclasses import replace as replace_fields
+from types import SimpleNamespace
+from typing import Any
+
+from quorate.chaos.simulation.bugs.patching import (
+    constant,
+    planted,
+    replace,
+    replace_command,
+    skip_sections,
+)
+from quorate.cluster.state_machine.commands import Noted
+from quorate.cluster.state_machine.flow_control import pauses
+from quorate.cluster.state_machine.flow_control.commands import ResumeLimit
+from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import outcomes, submissions
+from quorate.cluster.state_machine.tasks.commands import Fail
+
+PROFILE = "snoozed"
+
+
+def _change_failures(stack: ExitStack, **fields: Any) -> None:
+    def make(original: Any) -> Any:
+        return lambda state, command: original(state, replace_fields(command, **fields))
+
+    replace_command(stack, Fail, make)
+
+
+def _pause_as(stack: ExitStack, **fields: Any) -> None:
+    """Pause a limit as if the task had other options."""
+
+    def make(original: Any) -> Any:
+        def begin(state: State, task: Task, name: str, duration_ms: int) -> Any:
+            other = SimpleNamespace(id=task.id, spec=task.spec.plain._replace(**fields))
+            return original(state, other, name, duration_ms)
+
+        return begin
+
+    replace(stack, pauses, "begin", make)
+
+
+@planted("chosen-delays-ignored", removes="a retry waits for the chosen time", profile=PROFILE)
+def _chosen_delays_ignored(stack: ExitStack) -> None:
+    _change_failures(stack, retry_after_ms=None)
+
+
+@planted("snoozes-are-failures", removes="a snooze is no failure", profile=PROFILE)
+def _snoozes_are_failures(stack: ExitStack) -> None:
+    _change_failures(stack, counts=True)
+
+
+@planted("snoozes-use-attempts", removes="a snooze uses no attempt", profile=PROFILE)
+def _snoozes_use_attempts(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def snooze(state: State, task: Task, *args: Any, **named: Any) -> None:
+            original(state, task, *args, **named)
+            assert task.run is not None
+            task.run.attempts += 1
+
+        return snooze
+
+    replace(stack, outcomes, "snooze", make)
+
+
+@planted("paused-limits-served", removes="no task starts under a paused limit", profile=PROFILE)
+def _paused_limits_served(stack: ExitStack) -> None:
+    def admits(self: Limiter, share: int, now_ms: int) -> bool:
+        return self.has_room(share) and self.opens_ms() <= now_ms
+
+    replace(stack, Limiter, "admits", lambda _original: admits)
+
+
+@planted("others-limits-paused", removes="a task pauses only its own limits", profile=PROFILE)
+def _others_limits_paused(stack: ExitStack) -> None:
+    _pause_as(stack, limits=(("api", 1), ("disk", 1)))
+
+
+@planted("wrong-tenant-paused", removes="a pause concerns the task's tenant", profile=PROFILE)
+def _wrong_tenant_paused(stack: ExitStack) -> None:
+    _pause_as(stack, tenant=None)
+
+
+@planted("pauses-not-resumed", removes="an operator can end a pause", profile=PROFILE)
+def _pauses_not_resumed(stack: ExitStack) -> None:
+    replace_command(stack, ResumeLimit, constant(Noted(is_news=True)))
+
+
+@planted("pauses-lost-in-snapshots", removes="a snapshot holds the pauses", profile=PROFILE)
+def _pauses_lost_in_snapshots(stack: ExitStack) -> None:
+    skip_sections(stack, "pauses")
+
+
+@planted(
+    "origins-compared", removes="a repeated submission may have another origin", profile=PROFILE
+)
+def _origins_compared(stack: ExitStack) -> None:
+    replace(stack, submissions, "EXTRAS_COMPARED_FROM", lambda original: original - 1)

@@ -1,0 +1,154 @@
+"""Pauses of limits: no task starts under a limit until the time that a handler has asked for.
+
+A pause of a per-tenant limit concerns one tenant. Pauses end in wall time, like the retry of the
+task that began them. Running tasks go on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.flow_control.commands import ResumeLimit
+from quorate.cluster.state_machine.parts import Clock, Loading, Part, Row, Section, Timer, batches
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.limit_registry import Limit, Pause
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import all_queues
+from quorate.cluster.state_machine.state import State
+
+PAUSES_FROM: Final = 4  # The first state machine version with pauses.
+
+
+def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | None:
+    """Pause the limit *name* of *task*. A pause that lasts longer is not shortened."""
+    spec = task.spec
+    if name not in dict(spec.limits):
+        used = ", ".join(each for each, _ in spec.limits) or "none"
+        detail = f"task {task.id} cannot pause the limit {name}: its own limits are {used}"
+        return Refused(Refusal.LIMIT_UNUSED, detail)
+    limit = state.flow.by_key.get((spec.namespace, name))
+    if limit is None:
+        return _unknown(name)
+
+    tenant = spec.tenant if limit.settings.per_tenant else None
+    until_ms = state.now.wall_ms + duration_ms
+    earlier = limit.pauses.get(tenant)
+    if until_ms <= (state.now.wall_ms if earlier is None else earlier.until_ms):
+        return None
+    if earlier is not None:
+        _forget(state, earlier)
+    pause = Pause(until_ms, spec.namespace, name, tenant or "")
+    state.bytes_used += _bytes_of(pause)
+    _enter(state, pause)
+    state.happened_to_cluster("limit_paused", error=_subject(name, tenant))
+    return None
+
+
+@handles(
+    ResumeLimit, code=40, since=PAUSES_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
+def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
+    """End pauses early, and lease the tasks that may start now."""
+    limit = state.flow.by_key.get((command.namespace, command.name))
+    if limit is None:
+        return _unknown(command.name)
+    ended = sorted(
+        pause for tenant, pause in limit.pauses.items() if command.tenant in (None, tenant)
+    )
+    for pause in ended:
+        _end(state, limit, pause)
+    if ended:
+        state.happened_to_cluster("limit_resumed", error=_subject(command.name, command.tenant))
+    return Noted(is_news=bool(ended))
+
+
+def drop_all(state: State, limit: Limit) -> None:
+    """Remove the pauses of a limit whose limiters are no longer used."""
+    for pause in limit.pauses.values():
+        _forget(state, pause)
+
+
+def _next_ms(state: State) -> int | None:
+    first = state.flow.pauses.first
+    return None if first is None else first.until_ms
+
+
+def _end_due(state: State) -> bool:
+    first = state.flow.pauses.first
+    if first is None or first.until_ms > state.now.wall_ms:
+        return False
+    _end(state, state.flow.by_key[first.namespace, first.name], first)
+    state.happened_to_cluster("limit_resumed", error=_subject(first.name, first.tenant))
+    return True
+
+
+def _enter(state: State, pause: Pause) -> None:
+    limit = state.flow.by_key[pause.namespace, pause.name]
+    limit.pauses[pause.tenant or None] = pause
+    state.flow.pauses.add(pause)
+    _tell_limiter(state, limit, pause.tenant or None, pause.until_ms)
+
+
+def _end(state: State, limit: Limit, pause: Pause) -> None:
+    del limit.pauses[pause.tenant or None]
+    _forget(state, pause)
+    _tell_limiter(state, limit, pause.tenant or None, None)
+
+
+def _forget(state: State, pause: Pause) -> None:
+    state.flow.pauses.remove(pause)
+    state.bytes_used -= _bytes_of(pause)
+
+
+def _tell_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int | None) -> None:
+    # A limiter that is not stored now gets the pause when `Limit.limiter` creates it.
+    limiter = limit.limiters.get(tenant)
+    if limiter is not None:
+        limiter.paused_until_ms = until_ms
+        usage.reopen(state, limiter)
+
+
+def _subject(name: str, tenant: str | None) -> str:
+    return f"limit {name} of the tenant {tenant}" if tenant else f"limit {name}"
+
+
+def _unknown(name: str) -> Refused:
+    return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {name}")
+
+
+def _bytes_of(pause: Pause) -> int:
+    return sizes.PAUSE_BYTES + sizes.text_bytes(pause.tenant)
+
+
+def _load(loading: Loading, *rows: Row) -> None:
+    for row in rows:
+        _enter(loading.state, Pause(*row))
+
+
+def _check(state: State) -> Iterator[str]:
+    """Limits, limiters and the list of timers agree on the pauses."""
+    limits = state.flow.by_key.values()
+    listed = sorted(pause for limit in limits for pause in limit.pauses.values())
+    if listed != list(state.flow.pauses):
+        yield "the timers of pauses do not match the pauses of limits"
+    for limit in limits:
+        for tenant, limiter in limit.limiters.items():
+            if limiter.paused_until_ms != limit.paused_until_ms(tenant):
+                yield f"limiter {limiter.key} has the wrong end of a pause"
+
+
+PAUSES = Part(
+    records=None,
+    sections=(
+        Section("pauses", lambda state: batches(state.flow.pauses), _load, is_before_tasks=True),
+    ),
+    free=None,  # The part `LIMITS` replaces `State.flow`.
+    check=_check,
+    bytes_used=lambda state: sum(map(_bytes_of, state.flow.pauses)),
+    timers=(Timer(Clock.WALL, _next_ms, _end_due),),
+)
