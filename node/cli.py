@@ -17,11 +17,16 @@ INTERRUPTED = 130  # 128 + SIGINT, as in shells.
 def main() -> None:
     """Run the command line and exit with its status."""
     try:
-        hold_on_to_parent()
-        _put_working_directory_last()
+        prepare_process()
         sys.exit(importlib.import_module("quorate.node.commands").run())
     except KeyboardInterrupt:  # Ctrl-C may also come during the imports.
         sys.exit(INTERRUPTED)
+
+
+def prepare_process() -> None:
+    """Tie this process to its parent if that asked for it, and let it find the user's modules."""
+    hold_on_to_parent()
+    _put_working_directory_last()
 
 
 def _put_working_directory_last() -> None:

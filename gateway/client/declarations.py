@@ -70,6 +70,13 @@ class Declaration:
         settings = (f"{field}={value!r}" for field, value in self.settings.items())
         return f"{type(self).__name__}({', '.join((repr(self.name), *settings))})"
 
+    def matches(self, shown: Mapping[str, Any]) -> bool:
+        """Whether a limit or the settings of a queue, as the cluster shows them, are these."""
+        given = {field: shown[field] for field in _CHECKS if shown.get(field) is not None}
+        return self.settings == {
+            field: value for field, value in given.items() if value != _DEFAULTS.get(field)
+        }
+
     def _checked(self, name: str, field: str, check: Callable[[Any], Any], value: Any) -> Any:
         try:
             return field_types.each(field, check, value)

@@ -45,7 +45,7 @@ class Schedules(Calls):
         Returns the schedule. Its `change` is "created", "updated" or "none". With *dry_run*,
         nothing is changed, and only `change` is returned.
         """
-        body = {"name": name, "task": _task(task), **_requested(options)}
+        body = schedule_body(name, task, options)
         return await self.call("put_schedule", body | {"dry_run": True} if dry_run else body)
 
     async def schedules(self) -> list[Object]:
@@ -83,6 +83,11 @@ class BlockingSchedules:
     resume_schedule = blocking(Schedules.resume_schedule)
     run_schedule = blocking(Schedules.run_schedule)
     delete_schedule = blocking(Schedules.delete_schedule)
+
+
+def schedule_body(name: str, task: Submission[Any], options: ScheduleOptions) -> Object:
+    """Return the request of `put_schedule`."""
+    return {"name": name, "task": _task(task), **_requested(options)}
 
 
 def _task(submission: Submission[Any]) -> dict[str, Any]:

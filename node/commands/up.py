@@ -60,7 +60,13 @@ from quorate.node.local.up import UpSettings, run_up
     metavar="MODULE",
     multiple=True,
     variable="QUORATE_APP",
-    help="Module with task handlers for the workers; may be given several times.",
+    help="Module with handlers, limits, queues and schedules; may be given several times.",
+)
+@click.option(
+    "--reload",
+    "wants_reload",
+    is_flag=True,
+    help="When a Python file changes, apply the declarations again and restart the workers.",
 )
 @option(
     "--lease-seconds",
@@ -81,6 +87,7 @@ def up(
     port: int,
     data: Path | None,
     modules: tuple[str, ...],
+    wants_reload: bool,
     lease_seconds: float | None,
     memory_bytes_max: int | None,
     wants_demo: bool,
@@ -97,7 +104,9 @@ def up(
         raise ConfigurationError(
             "--demo needs at least 3 nodes (it kills one) and 1 worker, and does not support --app"
         )
-    if modules and (status := _check(modules)):
+    if wants_reload and not modules:
+        raise click.UsageError("--reload requires --app")
+    if modules and not wants_reload and (status := _check(modules)):
         return status
     settings = UpSettings(
         data=data,
@@ -105,6 +114,7 @@ def up(
         workers=workers,
         http_port=port,
         modules=modules,
+        wants_reload=wants_reload,
         # The demo may kill a node while that node is delivering a task to a worker. The task then
         # returns to its queue after one or two heartbeats. A short lease makes heartbeats more
         # frequent, so the demo waits less.

@@ -24,6 +24,7 @@ from quorate.node.commands.options import (
 )
 from quorate.node.logs import configure_logging
 from quorate.node.runtime import run
+from quorate.node.worker.declared import limits_in
 from quorate.node.worker.handlers import Surroundings, load_handlers, surroundings_in
 from quorate.node.worker.process_exit import (
     ProcessExit,
@@ -109,10 +110,26 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     help="Restart when this many slots are blocked by handlers that do not stop; default: never.",
 )
 @click.option(
+    "--no-processes",
+    "avoids_processes",
+    is_flag=True,
+    help="Run handlers with process=True on threads, so that breakpoint() works in them.",
+)
+@click.option(
+    "--reload", "wants_reload", is_flag=True, help="Restart the worker when a Python file changes."
+)
+@click.option(
     "--check", "wants_check", is_flag=True, help="Only import the modules, and report mistakes."
 )
 @log_level_option
-def worker(*, modules: tuple[str, ...], wants_check: bool, log_level: str, **options: Any) -> int:
+def worker(
+    *,
+    modules: tuple[str, ...],
+    wants_check: bool,
+    wants_reload: bool,
+    log_level: str,
+    **options: Any,
+) -> int:
     """Run a worker, which executes tasks, until SIGTERM or Ctrl-C.
 
     MODULE contains @task handlers and is imported from Python's path or the working directory.
@@ -122,6 +139,8 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, log_level: str, **opt
     settings = settings_of(**options)
     configure_logging(settings.name, level=log_level)
     mark_records(also_outside_runs=True)
+    if wants_reload and not wants_check and (status := reloading_status(modules)) is not None:
+        return status
     process_exit = ProcessExit()
     handlers = load_handlers(modules or (BUILT_IN,))
     surroundings = surroundings_in(modules, handlers.values())
@@ -132,6 +151,13 @@ def worker(*, modules: tuple[str, ...], wants_check: bool, log_level: str, **opt
     return process_exit.status
 
 
+def reloading_status(modules: Iterable[str] = ()) -> int | None:
+    """Carry out `--reload`: see `run_reloading`. If it returns None, run the worker."""
+    from quorate.node.worker.reloading import run_reloading  # noqa: PLC0415 - A slow import.
+
+    return run_reloading(modules)
+
+
 def settings_of(
     *,
     url: str | Iterable[str],
@@ -139,6 +165,7 @@ def settings_of(
     queues: str | None,
     tags: str,
     code_version: str | None,
+    avoids_processes: bool = False,
     **others: Any,
 ) -> WorkerSettings:
     """Return the settings of a worker from the options of the command."""
@@ -148,6 +175,7 @@ def settings_of(
         queues=None if queues is None else _split(queues),
         tags=_split(tags),
         code_version=code_version or None,
+        uses_processes=not avoids_processes,
         **others,
     )
 
@@ -161,8 +189,12 @@ def serve(
     start_tracing(WORKER, settings.name)
     gc.collect()
     gc.freeze()  # Exclude the imported objects, which are never freed, from garbage collection.
-    resources, middleware = surroundings or ((), ())
-    task_worker = TaskWorker(handlers, settings, resources=resources, middleware=middleware)
+    handlers = list(handlers)
+    resources, middleware, declared = surroundings or Surroundings([], [])
+    limits = limits_in((*declared, *handlers))
+    task_worker = TaskWorker(
+        handlers, settings, resources=resources, middleware=middleware, limits=limits
+    )
     mark_records(also_outside_runs=True)
     status = run(_work(task_worker))
     if task_worker.wants_restart:

@@ -161,11 +161,19 @@ class LocalCluster:
         return tuple(f"worker{number}" for number in range(1, self.settings.workers + 1))
 
     async def start(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> None:
-        """Start all nodes, wait until they listen, and then start all workers.
+        """Start all nodes as `start_nodes` does, and then all workers.
 
         Workers start last, because another program might be listening on a node's address, and they
-        would connect to it. If a node's data is damaged, the cluster starts without that node,
-        provided that a majority of the nodes is undamaged.
+        would connect to it.
+        """
+        await self.start_nodes(timeout_seconds=timeout_seconds)
+        await self.start_workers()
+
+    async def start_nodes(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> None:
+        """Start all nodes, and wait until they listen.
+
+        If a node's data is damaged, the cluster starts without that node, provided that a majority
+        of the nodes is undamaged.
 
         Raises:
             ProcessDied: a node with undamaged data ended, or too few such nodes are left.
@@ -180,8 +188,16 @@ class LocalCluster:
 
         names = ", ".join(self.places)
         await wait_until(all_listen, what=f"{names} to listen", timeout_seconds=timeout_seconds)
+
+    async def start_workers(self) -> None:
+        """Start all workers that do not run."""
         for name in self.worker_names:
-            await self.start_worker(name)
+            if not self.is_running(name):
+                await self.start_worker(name)
+
+    def is_running(self, name: str) -> bool:
+        """Whether the process with this name was started, and has not ended."""
+        return name in self.children and self.children[name].is_running
 
     async def start_node(self, name: str) -> Child:
         """Start a node, or restart it with the data in its directory."""
@@ -273,12 +289,18 @@ class LocalCluster:
     async def stop(self) -> None:
         """Stop all processes: workers first, so that they can return tasks to the nodes."""
         self._ended_on_purpose.update(self.children)
-        workers = [child for name, child in self.children.items() if name not in self.places]
-        nodes = [child for name, child in self.children.items() if name in self.places]
-        for group in (workers, nodes):
-            await asyncio.gather(
-                *(child.stop(timeout_seconds=STOP_TIMEOUT_SECONDS) for child in group)
-            )
+        await self.stop_workers()
+        await self._stop([name for name in self.children if name in self.places])
+
+    async def stop_workers(self) -> None:
+        """Stop all workers. Their running tasks may finish."""
+        await self._stop([name for name in self.children if name not in self.places])
+
+    async def _stop(self, names: list[str]) -> None:
+        self._ended_on_purpose.update(names)
+        await asyncio.gather(
+            *(self.children[name].stop(timeout_seconds=STOP_TIMEOUT_SECONDS) for name in names)
+        )
 
     async def kill_all(self) -> None:
         """Kill all processes with SIGKILL and wait for them to end."""

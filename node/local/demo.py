@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shlex
 import time
 from collections.abc import Mapping, Sequence
 
@@ -109,22 +110,24 @@ async def shown(client: Client, told: Mapping[str, object]) -> int:
     return count
 
 
-def curl_commands(urls: Sequence[str], type_: str) -> str:
+def curl_commands(urls: Sequence[str], task: Mapping[str, object] | None) -> str:
     """Return commands that users can paste into a terminal.
 
-    *type_* must be a task type that a worker serves.
+    *task* is the body of a task that a worker can run. Without one, no command submits a task.
     """
     url = urls[0]
+    submit = f"""\
+  curl -X POST {url}/tasks \\
+    -H "Content-Type: application/json" \\
+    -d {shlex.quote(json.dumps(task))}
+
+"""
     return f"""
 See it in a browser: {url}/
 
 Try these commands; every node accepts them:
 
-  curl -X POST {url}/tasks \\
-    -H "Content-Type: application/json" \\
-    -d '{{"type": "{type_}", "data": "Hello World"}}'
-
-  curl {url}/health
+{submit if task else ""}  curl {url}/health
   curl {url}/tasks
   curl {url}/tasks/{{TASK_ID}}
   curl {url}/workers

@@ -81,7 +81,9 @@ class HumanNarrator:
 
     def say(self, event: str, text: str, **_fields: Any) -> None:
         """Print the text; failures in red."""
-        style = "bold red" if event in {"died", "failed"} else "bold"
+        style = (
+            "bold red" if event in {"died", "failed", "app_failed", "schedules_failed"} else "bold"
+        )
         self._print((text, style))
 
     def line(self, process: str, line: str) -> None:

@@ -1,6 +1,7 @@
 """`quorate up`: run a local cluster and report what happens, until Ctrl-C.
 
-If a process dies, the command reports this. It restarts dead processes only on SIGUSR1.
+If a process dies, the command reports this. It restarts dead processes only on SIGUSR1, and with
+`--reload` the workers when a file changes.
 """
 
 from __future__ import annotations
@@ -18,14 +19,15 @@ from pathlib import Path
 
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
-from quorate.gateway.client.client import Client
-from quorate.node.local.cluster import LocalCluster, LocalSettings, raft_port_for
+from quorate.node.local.application import Application
+from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
 from quorate.node.local.demo import Demo, curl_commands
 from quorate.node.local.narration import Narrator, is_routine
-from quorate.node.local.schedules import apply_schedules
 from quorate.node.runtime import unless_set
 from quorate.node.signals import restart_signal, stop_signals
+from quorate.node.source_changes import SourceChanges, watched
 
+_BUILT_IN_TASK = {"type": "process", "data": "Hello World"}
 _FORM = "up.json"  # This file in the data directory stores the cluster's number of nodes.
 
 
@@ -40,6 +42,7 @@ class UpSettings:
     lease_seconds: float = 15.0
     memory_bytes_max: int | None = None
     modules: tuple[str, ...] = ()
+    wants_reload: bool = False
     wants_demo: bool = False
     ends_after_demo: bool = False
 
@@ -125,39 +128,86 @@ async def _live(
     narrator: Narrator,
     asked_to_restart: asyncio.Event,
 ) -> int:
+    application = Application(cluster, narrator)
+    watching = watched(settings.modules) if settings.wants_reload else contextlib.nullcontext()
+    async with watching as changes:
+        await _start(settings, cluster, application, narrator)
+        if settings.wants_demo and cluster.given_up:
+            names = ", ".join(cluster.given_up)
+            raise QuorateError(f"--demo needs all nodes, but these could not start: {names}")
+        if settings.wants_demo:
+            await Demo(cluster, narrator, reporter.expected).tell()
+            if settings.ends_after_demo:
+                return 0
+        example = application.example if settings.modules else _BUILT_IN_TASK
+        narrator.say("commands", curl_commands(cluster.urls, example))
+        narrator.say("running", "Press Ctrl-C to stop.")
+        while True:
+            if changes is None:
+                await asked_to_restart.wait()
+            elif files := await unless_set(asked_to_restart, changes.next()):
+                narrator.say("reloading", f"{files} changed: reloading.")
+                await _reload(cluster, application, changes, reporter)
+                if example is None and (example := application.example):
+                    narrator.say("commands", curl_commands(cluster.urls, example))
+                continue
+            asked_to_restart.clear()
+            await _restart_dead(cluster, reporter, narrator)
+
+
+async def _start(
+    settings: UpSettings, cluster: LocalCluster, application: Application, narrator: Narrator
+) -> None:
     started = time.monotonic()
     _tell_places(cluster, narrator)
-    await cluster.start()
-    leader = await cluster.wait_ready()
+    await cluster.start_nodes()
+    leader = ""
+    can_run = True
+    if settings.modules:
+        # Limits must exist before a worker takes the tasks that wait in the data directory.
+        leader = await cluster.wait_ready()
+        can_run = await application.apply(tells_unchanged=True)
+    if not can_run and not settings.wants_reload:
+        raise QuorateError("no worker was started")
+    if can_run:
+        await cluster.start_workers()
+        try:
+            leader = await cluster.wait_ready()
+        except ProcessDied:
+            # The application's code may end a worker, and the next change may mend that.
+            if not settings.wants_reload:
+                raise
     seconds = time.monotonic() - started
     _tell_who_is_missing(cluster, narrator)
-    up = len(cluster.places) - len(cluster.given_up)
-    are = "is" if up + settings.workers == 1 else "are"
+    nodes = len(cluster.places) - len(cluster.given_up)
+    workers = sum(map(cluster.is_running, cluster.worker_names))
+    are = "is" if nodes + workers == 1 else "are"
     narrator.say(
         "ready",
-        f"{_counted(up, 'node')} and {_counted(settings.workers, 'worker')} {are} ready"
+        f"{_counted(nodes, 'node')} and {_counted(workers, 'worker')} {are} ready"
         f" after {seconds:.1f} s; {leader} is the leader.",
         leader=leader,
         seconds=round(seconds, 3),
         urls=list(cluster.urls),
     )
-    if settings.modules:
-        await apply_schedules(settings.modules, cluster, narrator)
-    if settings.wants_demo and cluster.given_up:
-        raise QuorateError(
-            f"--demo needs all nodes, but these could not start: {', '.join(cluster.given_up)}"
-        )
-    if settings.wants_demo:
-        await Demo(cluster, narrator, reporter.expected).tell()
-        if settings.ends_after_demo:
-            return 0
-    type_ = await _served_type(cluster) if settings.modules else "process"
-    narrator.say("commands", curl_commands(cluster.urls, type_))
-    narrator.say("running", "Press Ctrl-C to stop.")
-    while True:
-        await asked_to_restart.wait()
-        asked_to_restart.clear()
-        await _restart_dead(cluster, reporter, narrator)
+    if not can_run:
+        application.tell_waiting()
+
+
+async def _reload(
+    cluster: LocalCluster, application: Application, changes: SourceChanges, reporter: Reporter
+) -> None:
+    """Stop the workers, and start them again if the new code can run."""
+    workers = cluster.worker_names
+    reporter.expected.update(workers)
+    await cluster.stop_workers()
+    reporter.expected.difference_update(workers)
+    reporter.dead = [name for name in reporter.dead if name not in workers]
+    changes.take()
+    if await application.apply(tells_unchanged=False):
+        await cluster.start_workers()
+    else:
+        application.tell_waiting()
 
 
 async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Narrator) -> None:
@@ -168,13 +218,6 @@ async def _restart_dead(cluster: LocalCluster, reporter: Reporter, narrator: Nar
     for name in dead:
         narrator.say("restarting", f"Starting {name} again.", process=name)
         await (cluster.start_node if name in cluster.places else cluster.start_worker)(name)
-
-
-async def _served_type(cluster: LocalCluster) -> str:
-    """Return a task type that the user's own handlers serve."""
-    async with Client(cluster.urls) as client:
-        workers = await client.workers()
-    return min((type_ for worker in workers for type_ in worker["types"]), default="process")
 
 
 @contextlib.contextmanager

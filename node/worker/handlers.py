@@ -5,12 +5,13 @@ from __future__ import annotations
 import importlib
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.logs import enable_loggers
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.resources import Resource, offers_resource
@@ -18,10 +19,11 @@ from quorate.node.worker.tasks import Handler
 
 
 class Surroundings(NamedTuple):
-    """The resources and the middleware of some modules, in the order of their definitions."""
+    """The resources and middleware of some modules, in the order of definition; their limits."""
 
     resources: list[Resource[Any]]
     middleware: list[RunMiddleware]
+    limits: Sequence[Limit] = ()
 
 
 def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any]]:
@@ -42,6 +44,15 @@ def by_type(handlers: Iterable[Handler[..., Any]]) -> dict[str, Handler[..., Any
                 f" {_place(other)} and {_place(handler.function)}"
             )
     return found
+
+
+def on_thread(handler: Handler[..., Any]) -> Handler[..., Any]:
+    """Return the handler, or a copy that does not run in a process."""
+    if not getattr(handler, "in_process", False):
+        return handler
+    other = handler.using()
+    other.in_process = False
+    return other
 
 
 def handlers_in(modules: Iterable[ModuleType]) -> dict[str, Handler[..., Any]]:
@@ -70,7 +81,8 @@ def surroundings_in(
         if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
             middleware.append(value)
     in_order = attrgetter("number")
-    return Surroundings(sorted(resources, key=in_order), sorted(middleware, key=in_order))
+    limits = [value for value in values if type(value) is Limit]
+    return Surroundings(sorted(resources, key=in_order), sorted(middleware, key=in_order), limits)
 
 
 def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
@@ -79,6 +91,21 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
     Raises:
         ConfigurationError: a module was not found, or has nothing for a worker, or no module has
             a handler.
+    """
+    modules = load_modules(module_names)
+    handlers = handlers_in(modules.values())
+    for name, module in modules.items():
+        if not handlers or not any(map(_is_for_worker, vars(module).values())):
+            where = getattr(module, "__file__", None) or "no file"
+            raise ConfigurationError(f"module {name!r}, found in {where}, has no @task handler")
+    return handlers
+
+
+def load_modules(module_names: Iterable[str]) -> dict[str, ModuleType]:
+    """Import the modules that a user has named.
+
+    Raises:
+        ConfigurationError: a module was not found.
     """
     modules = {}
     for name in module_names:
@@ -94,12 +121,7 @@ def load_handlers(module_names: Iterable[str]) -> dict[str, Handler[..., Any]]:
             if error.name is None or not f"{name}.".startswith(f"{error.name}."):
                 raise  # The module exists, but imports a missing module, which the traceback names.
             raise ConfigurationError(missing) from None
-    handlers = handlers_in(modules.values())
-    for name, module in modules.items():
-        if not handlers or not any(map(_is_for_worker, vars(module).values())):
-            where = getattr(module, "__file__", None) or "no file"
-            raise ConfigurationError(f"module {name!r}, found in {where}, has no @task handler")
-    return handlers
+    return modules
 
 
 def import_module(name: str) -> ModuleType:
@@ -116,7 +138,7 @@ def import_module(name: str) -> ModuleType:
 
 
 def _is_for_worker(value: object) -> bool:
-    return issubclass(type(value), Handler | RunMiddleware) or offers_resource(value)
+    return issubclass(type(value), Handler | RunMiddleware | Declaration) or offers_resource(value)
 
 
 def _is_same(one: Callable[..., Any], other: Callable[..., Any]) -> bool:

@@ -1,7 +1,6 @@
 """The `@schedule` decorator, which defines schedules beside their handler.
 
-It only records the schedules. `quorate schedules apply` and `quorate up --app` create them in the
-cluster.
+It only records the schedules. `quorate apply` and `quorate up --app` create them in the cluster.
 """
 
 from __future__ import annotations
@@ -95,18 +94,24 @@ def load_schedules(module_names: Iterable[str]) -> dict[str, Stated]:
     """
     names = tuple(module_names)
     load_handlers(names)
-    owners: dict[str, Handler[..., Any]] = {}
+    values = (value for name in names for value in list(vars(sys.modules[name]).values()))
+    return schedules_of(value for value in values if issubclass(type(value), Handler))
+
+
+def schedules_of(handlers: Iterable[Handler[..., Any]]) -> dict[str, Stated]:
+    """Collect the schedules of the handlers, by name.
+
+    Raises:
+        ConfigurationError: two handlers have a schedule with the same name.
+    """
+    types: dict[str, str] = {}
     found: dict[str, Stated] = {}
-    for module in names:
-        for handler in list(vars(sys.modules[module]).values()):
-            if not isinstance(handler, Handler):
-                continue
-            for each in handler.schedules:
-                owner = owners.setdefault(each.name, handler)
-                if owner is not handler:
-                    raise ConfigurationError(
-                        f"two handlers have a schedule called {each.name!r}: {owner.name!r} and "
-                        f"{handler.name!r}"
-                    )
-                found[each.name] = Stated(handler.submission(**each.arguments), each.options)
+    for handler in handlers:
+        for each in handler.schedules:
+            if (other := types.setdefault(each.name, handler.name)) != handler.name:
+                raise ConfigurationError(
+                    f"two handlers have a schedule called {each.name!r}: {other!r} and "
+                    f"{handler.name!r}"
+                )
+            found[each.name] = Stated(handler.submission(**each.arguments), each.options)
     return dict(sorted(found.items()))

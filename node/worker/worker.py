@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.defaults import cluster_of_worker
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.urls import parse_urls
@@ -31,11 +32,13 @@ from quorate.node.signals import stop_signal
 from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.blocked_runs import BlockedRuns
 from quorate.node.worker.connection import WorkerConnection
+from quorate.node.worker.declared import limits_in
 from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
-from quorate.node.worker.handlers import by_type
+from quorate.node.worker.handlers import by_type, on_thread
 from quorate.node.worker.heartbeat import Beat, HeartbeatSender
 from quorate.node.worker.middleware import RunMiddleware, checked
+from quorate.node.worker.missing_limits import create_missing
 from quorate.node.worker.open_resources import Resources, WorkerResources
 from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.process_pool import Processes, ProcessSetup
@@ -71,6 +74,7 @@ class WorkerSettings:
     tags: Sequence[str] = ()  # A task can require tags with `requires`.
     code_version: str | None = None  # The version of your program, such as a commit.
     drain_seconds: float = 20.0  # How long running tasks may continue after `stop`.
+    uses_processes: bool = True  # If false, `process=True` handlers run on threads, for debugging.
     # The subprocess of a `process=True` handler is replaced after `process_runs_max` tasks, or if
     # it uses more than `process_memory_bytes_max` bytes after a task. None means no limit.
     process_runs_max: int | None = None
@@ -95,16 +99,19 @@ class TaskWorker:
         *,
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] = (),
+        limits: Iterable[Limit] | None = None,
     ) -> None:
         """Create the worker. `run` starts it.
 
         It opens the *resources* in their order. A mapping gives the value that replaces each one,
-        or the resource to open for it. The first *middleware* is the outermost.
+        or the resource to open for it. The first *middleware* is the outermost. Before it takes
+        tasks, it creates those of *limits* that do not exist; by default, the handlers' limits.
 
         Raises:
             ConfigurationError: a URL or a limit is invalid, or two handlers have the same type.
         """
-        self._handlers = by_type(handlers)
+        self._handlers = by_type(handlers if settings.uses_processes else map(on_thread, handlers))
+        self._limits = limits_in(self._handlers.values() if limits is None else limits)
         self._settings = settings
         self._urls = parse_urls(settings.urls)
         self._resources = WorkerResources(resources, on_failure=self.stop)
@@ -181,6 +188,9 @@ class TaskWorker:
         with cluster_of_worker(self._urls, self._credentials):
             async with self._resources:
                 await unless_set(self._is_stopping, self._resources.open())
+                if self._limits:
+                    creating = create_missing(self._limits, self._urls, self._credentials)
+                    await unless_set(self._is_stopping, creating)
                 if not self._is_stopping.is_set():
                     await self._work()
 

@@ -386,6 +386,22 @@ def test_a_limit_is_created_and_says_why_a_task_waits(visit: OpenTab) -> None:
         assert opened.errors == []
 
 
+def test_an_unknown_limit_is_a_warning_until_it_is_declared(visit: OpenTab) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        cluster.serve(answer)
+        client.submit("answer", "yes", limits={"crm": 1}).result(timeout=60)
+        opened = visit(cluster.url)
+        warning = "name the limit crm, which does not exist"
+
+        expect(opened.open("").locator(".summary")).to_contain_text(warning)
+        tab = opened.open("limits")
+        expect(tab.locator(".why")).to_contain_text(warning)
+        client.call("set_limit", {"name": "crm", "concurrency": 1, "owners": ["shop.tasks"]})
+        expect(tab.get_by_role("row", name="crm")).to_contain_text("shop.tasks")
+        expect(tab.locator(".why")).to_have_count(0)
+        assert opened.errors == []
+
+
 def test_the_fields_of_a_dialog_fit_on_a_phone(visit: OpenTab, empty_url: str) -> None:
     tab = visit(empty_url, viewport={"width": 360, "height": 900}).open("limits")
 

@@ -13,9 +13,11 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from quorate.gateway import Client
+from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.errors import TaskFailed
 from quorate.gateway.tracing import active
 from quorate.gateway.tracing.spans import Spans
+from quorate.node.applying import ApplyOptions, applied
 from quorate.node.local.child_process import Child
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
@@ -148,3 +150,17 @@ async def test_a_program_of_0_2_0_uses_its_features_on_a_node_with_the_newest_ru
         "events": ["submitted", "leased", "completed"],
     }
     assert (tmp_path / "saved.backup").exists()
+
+
+@pytest.mark.parametrize("release", ["0.2.0"], indirect=True)
+async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    limited = task("limited", limits=[Limit("crm", concurrency=1)])(lambda: 1)
+    async with working(cluster.urls[0], limited), Client(cluster.urls) as client:
+        await (await client.submit(limited)).result(timeout=20)
+        changes = applied(client, {"shop": [Limit("crm", concurrency=2)]}, ApplyOptions(prune=True))
+
+        assert [each.change async for each in changes] == ["updated"]
+        assert (await client.limit("crm"))["concurrency"] == 2

@@ -40,7 +40,7 @@ class OwnerPromises:
 
     def after(self, answered: Sequence[tuple[Command[Any], Any]]) -> Iterator[Finding]:
         """Check one entry."""
-        rules = {}
+        rules: dict[Kind, str] = {}
         for command, reply in answered:
             if not (isinstance(reply, Refused) and reply.refusal in _UNRELATED):
                 rules.update(self._follow(command))

@@ -76,7 +76,8 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     if item is None:
         if command.kind is Kind.QUEUE:  # Any name is a queue.
             return Disowned(())
-        return (flow_control if command.kind is Kind.LIMIT else schedules).unknown(command.name)
+        unknown = flow_control.unknown if command.kind is Kind.LIMIT else schedules.unknown
+        return unknown(command.name)
     left = remaining(item.owners, command.owners)
     if left == item.owners:
         return Disowned(left)

@@ -1,0 +1,265 @@
+"""Brings a cluster's limits, queues and schedules in line with what a program declares.
+
+It first plans every change and checks it, so a mistake in one declaration changes nothing. Each
+request can be repeated: a run that was interrupted is completed by the next one. It prints nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.declarations import Declaration
+from quorate.gateway.client.errors import InvalidRequest, RequestRefused
+from quorate.gateway.client.failover import Object
+from quorate.gateway.client.schedules import schedule_body
+from quorate.node.worker.declared import Declared, Key, Modules, declared_in
+from quorate.node.worker.schedules import Stated
+
+log = logging.getLogger(__name__)
+
+_SETTERS = {"limit": "set_limit", "queue": "set_queue", "schedule": "put_schedule"}
+
+
+class Change(NamedTuple):
+    """What happens to one limit, queue or schedule."""
+
+    kind: str
+    name: str
+    # One of created, updated, adopted, shared, unchanged, renamed, deleted, disowned and kept.
+    change: str
+    note: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplyOptions:
+    """The options of `quorate apply`."""
+
+    prune: bool = False
+    dry_run: bool = False
+    application: str | None = None  # It is put before the names of the modules.
+    taken_over: tuple[str, ...] = ()  # Further owners whose items count as the modules' own.
+
+    def owners(self, modules: Iterable[str]) -> set[str]:
+        """The names under which the cluster records these modules."""
+        return {f"{self.application}:{each}" if self.application else each for each in modules}
+
+
+@dataclass(slots=True)
+class _Step:
+    """The requests for one item, in the order of the fields."""
+
+    key: Key
+    change: str
+    note: str | None = None
+    body: Object | None = None  # The request that sets the item, without its owners.
+    claimed: set[str] = field(default_factory=set)
+    pause: Object | None = None  # The request that pauses a schedule.
+    leaving: set[str] = field(default_factory=set)
+
+
+async def applied(client: Client, modules: Modules, options: ApplyOptions) -> AsyncIterator[Change]:
+    """Apply what the modules declare, and yield each change when it has been made.
+
+    Raises:
+        ConfigurationError: a declaration is invalid, or would change what other modules own.
+        QuorateError: a request has failed.
+    """
+    declared = declared_in(modules)
+    plan = _Plan(await _existing(client), options, options.owners(modules) | {*options.taken_over})
+    for key, each in declared.items():
+        plan.declare(key, each, is_change=await _is_change(client, key, each, plan.existing))
+    writer = _Writer(client)
+    for step in plan.finish():
+        if not options.dry_run:
+            await writer.carry_out(step)
+        is_futile = step.change == "adopted" and not writer.records_owners
+        yield Change(*step.key, "unchanged" if is_futile else step.change, step.note)
+
+
+def is_too_new(error: RequestRefused, name: str) -> bool:
+    """Whether a request may have been refused because the nodes or rules lack its field *name*."""
+    return error.code == "upgrade_pending" or any(each["field"] == name for each in error.errors)
+
+
+class _Plan:
+    """Decides on the steps. It sends no request."""
+
+    def __init__(self, existing: Mapping[Key, Object], options: ApplyOptions, ours: set[str]):
+        self.existing = existing
+        self._options = options
+        self._ours = ours
+        self._steps: dict[Key, _Step] = {}
+
+    def declare(self, key: Key, declared: Declared, *, is_change: bool) -> None:
+        """Plan for an item that the modules declare."""
+        owners, wanted = self._owners(key), self._options.owners(declared.modules)
+        ours, others = owners & self._ours, ", ".join(sorted(owners - self._ours))
+        if is_change and owners and not ours:
+            raise ConfigurationError(
+                f"the {key.kind} {key.name} belongs to {others}, and has other settings there:"
+                " choose another name or, if you have renamed the module, use"
+                f" --take-over {min(owners)}"
+            )
+        if key not in self.existing:
+            change = "created" if is_change else "unchanged"
+        elif is_change:
+            change = "updated"
+        else:
+            change = "unchanged" if ours else "shared" if owners else "adopted"
+        step = self._steps[key] = _Step(
+            key, change, f"also declared in {others}" if others else None
+        )
+        if is_change or (key in self.existing and not wanted <= owners):
+            # A module that has passed the item on to another still has to allow the change.
+            step.body, step.claimed = _body(key, declared.value), wanted | ours
+        step.leaving = ours - wanted
+
+    def finish(self) -> list[_Step]:
+        """Plan for the items that the modules no longer declare, and return all steps in order."""
+        stale = [
+            _Step(key, "deleted", leaving=self._owners(key) & self._ours)
+            for key in sorted(self.existing.keys() - self._steps.keys())
+            if self._owners(key) & self._ours
+        ]
+        renamed = self._renamed(stale)
+        stale = [step for step in stale if step not in renamed]
+        for step in stale:
+            others = ", ".join(sorted(self._owners(step.key) - self._ours))
+            if not self._options.prune:
+                step.change, step.leaving = "kept", set()
+                step.note = "no longer declared; --prune removes it"
+            elif others:
+                step.change, step.note = "disowned", f"still declared in {others}"
+        # A renamed schedule goes before its successor comes, so that they never both submit a task.
+        # Limits and queues come before the schedules that use them, and go after them.
+        steps = self._steps.values()
+        return [
+            *(step for step in steps if step.key.kind != "schedule"),
+            *renamed,
+            *(step for step in steps if step.key.kind == "schedule"),
+            *reversed(stale),
+        ]
+
+    def _renamed(self, stale: list[_Step]) -> list[_Step]:
+        """Pair schedules that have gone with new ones that are like them, the most alike first."""
+        gone = [each for each in stale if each.key.kind == "schedule"]
+        new = [
+            (each, each.body)
+            for each in self._steps.values()
+            if each.key.kind == "schedule" and each.change == "created" and each.body is not None
+        ]
+        pairs = [
+            (likeness, old, step)
+            for old in gone
+            for step, body in new
+            if (likeness := _likeness(self.existing[old.key], body))
+        ]
+        renamed: list[_Step] = []
+        for _, old, step in sorted(pairs, key=lambda pair: -pair[0]):
+            if old.change == "renamed" or step.note is not None:
+                continue
+            old.change, old.note = "renamed", f"to {step.key.name}"
+            step.note = f"replaces {old.key.name}"
+            if (schedule := self.existing[old.key])["paused"]:
+                step.pause = {"name": step.key.name, "note": schedule["note"]}
+                step.note += ", and is paused too"
+            renamed.append(old)
+        return renamed
+
+    def _owners(self, key: Key) -> set[str]:
+        return set(self.existing.get(key, {}).get("owners", ()))  # Old nodes name no owners.
+
+
+class _Writer:
+    """Sends the requests of steps. It leaves the owners out if the cluster cannot record them."""
+
+    def __init__(self, client: Client) -> None:
+        self.records_owners = True
+        self._client = client
+
+    async def carry_out(self, step: _Step) -> None:
+        """Send the requests of *step*."""
+        kind, name = step.key
+        if step.body is not None:
+            await self._set(_SETTERS[kind], step.body, step.claimed)
+        if step.pause is not None:
+            await self._client.call("pause_schedule", step.pause)
+        if not step.leaving:
+            return
+        try:
+            await self._client.call(
+                f"disown_{kind}", {"name": name, "owners": sorted(step.leaving)}
+            )
+        except RequestRefused as error:
+            if error.code != f"{kind}_unknown":  # A repeated request finds the item deleted.
+                raise
+
+    async def _set(self, call: str, body: Object, owners: set[str]) -> None:
+        if not self.records_owners:
+            await self._client.call(call, body)
+            return
+        try:
+            await self._client.call(call, body | {"owners": sorted(owners)})
+        except RequestRefused as error:
+            if not is_too_new(error, "owners"):
+                raise
+            await self._client.call(call, body)
+            self.records_owners = False
+            log.warning(
+                "the cluster records no owners, so nothing can be pruned or renamed:"
+                " upgrade its nodes, run `quorate cluster upgrade`, and apply again"
+            )
+
+
+async def _existing(client: Client) -> dict[Key, Object]:
+    """The limits, the queues that have settings, and the schedules, as the cluster shows them."""
+    queues = [queue | queue["settings"] for queue in await client.queues()]
+    unset = Declaration("unset", {})
+    return {
+        **{Key("limit", each["name"]): each for each in await client.limits()},
+        **{Key("queue", each["name"]): each for each in queues if not unset.matches(each)},
+        **{Key("schedule", each["name"]): each for each in await client.schedules()},
+    }
+
+
+async def _is_change(
+    client: Client, key: Key, declared: Declared, existing: Mapping[Key, Object]
+) -> bool:
+    if isinstance(declared.value, Declaration):
+        return not declared.value.matches(existing.get(key, {}))
+    try:
+        answer = await client.call("put_schedule", _body(key, declared.value) | {"dry_run": True})
+    except InvalidRequest as error:
+        raise ConfigurationError(f"the schedule {key.name} is invalid: {error}") from None
+    return bool(answer["change"] != "none")
+
+
+def _body(key: Key, value: Declaration | Stated) -> Object:
+    if isinstance(value, Declaration):
+        return {"name": key.name, **value.settings}
+    return schedule_body(key.name, value.task, value.options)
+
+
+def _likeness(old: Object, new: Object) -> int:
+    """How likely the request *new* is for the schedule *old* under another name; 0 if it is not.
+
+    A schedule is renamed with its `name`, and then keeps its task's type, or with its function,
+    and then keeps its times and its data.
+    """
+    has_type = old["task"]["type"] == new["task"]["type"]
+    has_data = old["task"]["data"] == new["task"]["data"]
+    has_times = _times(old) == _times(new)
+    if not has_type and not (has_times and has_data):
+        return 0
+    return int(3 * has_type + has_times + has_data)
+
+
+def _times(schedule: Object) -> tuple[object, ...]:
+    cron = schedule.get("cron") or ()
+    expressions = [cron] if isinstance(cron, str) else list(cron)
+    return expressions, schedule.get("every"), schedule.get("timezone", "UTC")

@@ -1,0 +1,69 @@
+"""`quorate apply`: set the limits, queues and schedules that a program declares."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from quorate.gateway.client.client import Client
+from quorate.node.applying import ApplyOptions, Change, applied
+from quorate.node.commands.calls import with_client
+from quorate.node.commands.options import client_options, option
+from quorate.node.commands.output import print_table
+from quorate.node.terminal import echo
+from quorate.node.worker.declared import Modules, load_objects
+
+
+@click.command()
+@click.argument("modules", metavar="MODULE...", nargs=-1, required=True, envvar="QUORATE_MODULES")
+@click.option("--prune", is_flag=True, help="Delete what MODULE owns, but no longer declares.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@option(
+    "--application",
+    variable="QUORATE_APPLICATION",
+    metavar="NAME",
+    help="Name of your application; needed if another one has a module of the same name.",
+)
+@click.option(
+    "--take-over",
+    "taken_over",
+    metavar="OWNER",
+    multiple=True,
+    help="Take over what OWNER owns, such as a module that you have renamed or removed.",
+)
+@client_options
+def apply(
+    *, modules: tuple[str, ...], url: str, patience: float, wants_json: bool, **options: Any
+) -> int:
+    """Create and update the limits, queues and schedules that MODULE declares.
+
+    The module declares them with Limit, Queue and @schedule, and becomes their owner. A renamed
+    schedule replaces the old one. Nothing else is deleted without --prune.
+    """
+    objects = load_objects(modules)
+    return with_client(
+        url,
+        patience,
+        lambda client: apply_and_print(
+            client, objects, ApplyOptions(**options), wants_json=wants_json
+        ),
+    )
+
+
+async def apply_and_print(
+    client: Client, modules: Modules, options: ApplyOptions, *, wants_json: bool = False
+) -> int:
+    """Apply what the modules declare, and print the changes, also those before a failure."""
+    rows = []
+    try:
+        async for change in applied(client, modules, options):
+            rows.append(change._asdict())  # noqa: PERF401 - A failure must keep the rows so far.
+    finally:
+        if rows:
+            print_table(rows, Change._fields, wants_json=wants_json)
+    if not rows:
+        echo(f"No limit, queue or schedule is declared in {', '.join(modules)}.", err=True)
+    elif options.dry_run:
+        echo("This was a dry run: nothing has changed.", err=True)
+    return 0

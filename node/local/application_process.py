@@ -1,0 +1,63 @@
+"""The process in which `quorate up --app` imports the application and applies its declarations.
+
+`application.py` runs it with the file for its report, the nodes' URLs and the modules. It is a
+process of its own, because a module may start threads and open connections, and may change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+import traceback
+from pathlib import Path
+from typing import Any
+
+from quorate.cluster.errors import ConfigurationError, QuorateError
+from quorate.gateway.client.client import Client
+from quorate.node.applying import ApplyOptions, applied
+from quorate.node.cli import prepare_process
+from quorate.node.local.examples import example_task
+from quorate.node.worker.declared import declared_in, load_objects
+from quorate.node.worker.handlers import load_handlers
+
+
+def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
+    """Import and apply the modules. The report has `broken` if no worker could run them."""
+    try:
+        handlers = load_handlers(modules)
+        declared_in(load_objects(modules))
+    except ConfigurationError as error:
+        return {"broken": str(error)}
+    except Exception as error:  # noqa: BLE001 - A module may raise anything.
+        return {"broken": _traceback_in_modules(error)}
+    report: dict[str, Any] = {"example": example_task(handlers.values()), "changes": []}
+
+    async def apply() -> None:
+        options = ApplyOptions(prune=True, application=os.environ.get("QUORATE_APPLICATION"))
+        async with Client(urls) as client:
+            async for change in applied(client, load_objects(modules), options):
+                report["changes"].append(change._asdict())
+
+    try:
+        asyncio.run(apply())
+    except QuorateError as error:
+        report["unapplied"] = str(error)
+    return report
+
+
+def _traceback_in_modules(error: Exception) -> str:
+    """The traceback from the first of the application's modules on."""
+    shown = traceback.TracebackException.from_exception(error)
+    frames = [frame for frame in shown.stack if not frame.filename.startswith("<frozen importlib")]
+    first = next((at for at, frame in enumerate(frames) if frame.name == "<module>"), len(frames))
+    shown.stack[:] = frames[first:]
+    return "".join(shown.format()).rstrip()
+
+
+if __name__ == "__main__":
+    prepare_process()
+    file, nodes, *names = sys.argv[1:]
+    Path(file).write_text(json.dumps(report_on(nodes, names)), encoding="utf-8")
+    os._exit(0)  # The application's threads must not keep the process alive.

@@ -1,0 +1,109 @@
+"""Makes up a task that one of a program's handlers accepts, for the `curl` of `quorate up --app`.
+
+It calls no handler.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator
+from enum import Enum
+from inspect import Parameter
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+from quorate.gateway.wire.annotations import annotations_of
+from quorate.node.worker.tasks import Handler
+
+_TEXT = "Hello World"
+_DEPTH_MAX = 5
+# By the name of a class, so that this module need not import it.
+_SAMPLES: dict[str, object] = {
+    "Any": _TEXT, "object": _TEXT, "str": _TEXT, "int": 1, "float": 1.5, "bool": True,
+    "Decimal": "1.5", "UUID": "00000000-0000-4000-8000-000000000001", "date": "2030-01-31",
+    "datetime": "2030-01-31T09:00:00Z", "time": "09:00:00", "timedelta": 60,
+    "list": [], "set": [], "frozenset": [], "Sequence": [], "dict": {}, "Mapping": {},
+}  # fmt: skip
+
+
+def example_task(handlers: Iterable[Handler[..., Any]]) -> dict[str, Any] | None:
+    """The body of a request for the handler that needs the least data, or None if none fits.
+
+    Handlers that require tags are left out, because the workers of `quorate up` have none.
+    """
+    bodies = [
+        {"type": handler.name, "data": data}
+        for handler in handlers
+        if not handler.options.get("requires")
+        for data in _data_for(handler)
+    ]
+    return min(bodies, key=lambda body: (_size(body["data"]), body["type"]), default=None)
+
+
+def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
+    """Yield data that the handler accepts, if any can be made up."""
+    is_single = len(handler.parameters) == 1
+    needed = [each.name for each in handler.parameters if is_single or each.default is each.empty]
+    try:
+        hints = annotations_of(handler.name, handler.function)
+        members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
+        data = members[needed[0]] if is_single else members or None
+        handler.read(handler.bind(data))
+    except Exception:  # noqa: BLE001 - Annotations and validators may raise anything.
+        return
+    yield data
+
+
+def _sample(hint: Any, depth: int) -> object:
+    """A JSON value of this type. Raises LookupError if it is not a known one."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if depth == 0:
+        raise LookupError(hint)
+    if hint is Parameter.empty:
+        return _TEXT
+    if origin in (Union, UnionType) and NoneType in arguments and depth < _DEPTH_MAX:
+        return None
+    if origin in (Union, UnionType, Annotated) or hasattr(hint, "__supertype__"):
+        return _sample(arguments[0] if arguments else hint.__supertype__, depth)
+    if origin is Literal or (isinstance(hint, type) and issubclass(hint, Enum)):
+        first = next(iter(arguments or hint))
+        return first.value if isinstance(first, Enum) else first
+    if origin is tuple:
+        return [_sample(each, depth - 1) for each in arguments if each is not ...]
+    if (members := _required_members(hint)) is not None:
+        return {name: _sample(each, depth - 1) for name, each in members.items()}
+    return _SAMPLES[getattr(origin or hint, "__name__", "")]
+
+
+def _required_members(hint: Any) -> dict[str, Any] | None:
+    """The types of the members that a record needs, or None if *hint* is not a record's class."""
+    if not isinstance(hint, type):
+        return None
+    if hasattr(hint, "model_fields"):  # A model of pydantic.
+        fields = hint.model_fields.items()
+        return {each.alias or name: each.annotation for name, each in fields if each.is_required()}
+    if is_typeddict(hint):
+        return get_type_hints(hint)
+    if not dataclasses.is_dataclass(hint):
+        return None
+    hints, missing = get_type_hints(hint), dataclasses.MISSING
+    return {
+        each.name: hints[each.name]
+        for each in dataclasses.fields(hint)
+        if each.init and each.default is missing and each.default_factory is missing
+    }
+
+
+def _size(data: object) -> int:
+    if isinstance(data, dict):
+        return 1 + sum(map(_size, data.values()))
+    return int(data is not None)

@@ -1,0 +1,106 @@
+"""Finds the limits, queues and schedules that a program declares. It does no I/O."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Literal, NamedTuple
+
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.declarations import Declaration, Limit
+from quorate.node.worker.handlers import by_type, load_modules
+from quorate.node.worker.schedules import Stated, schedules_of
+from quorate.node.worker.tasks import Handler
+
+Kind = Literal["limit", "queue", "schedule"]
+
+
+class Key(NamedTuple):
+    """What identifies a limit, a queue or a schedule."""
+
+    kind: Kind
+    name: str
+
+
+class Declared(NamedTuple):
+    """What a program declares for one key, and in which of its modules."""
+
+    value: Declaration | Stated
+    modules: tuple[str, ...]
+
+
+Modules = Mapping[str, Iterable[object]]  # The objects in each module, by the module's name.
+
+
+def load_objects(module_names: Iterable[str]) -> Modules:
+    """Import the modules, and return their objects.
+
+    Raises:
+        ConfigurationError: a module was not found.
+    """
+    return {name: list(vars(each).values()) for name, each in load_modules(module_names).items()}
+
+
+def declared_in(modules: Modules) -> dict[Key, Declared]:
+    """Collect all that the modules declare, sorted by kind and name.
+
+    Raises:
+        ConfigurationError: there are two different declarations of one name.
+    """
+    objects = {module: list(each) for module, each in modules.items()}
+    handlers = {module: _handlers(each) for module, each in objects.items()}
+    every = [handler for each in handlers.values() for handler in each]
+    by_type(every)
+    schedules = schedules_of(every)
+    values: dict[Key, Declaration | Stated] = {}
+    owners: dict[Key, dict[str, None]] = {}
+    for module, each in objects.items():
+        for declaration in _declarations(each):
+            key = Key("limit" if isinstance(declaration, Limit) else "queue", declaration.name)
+            if (other := values.setdefault(key, declaration)) != declaration:
+                raise ConfigurationError(
+                    f"the {key.kind} {key.name} is declared twice: {other} and {declaration}"
+                )
+            owners.setdefault(key, {})[module] = None
+        for name in (schedule.name for one in handlers[module] for schedule in one.schedules):
+            values[Key("schedule", name)] = schedules[name]
+            owners.setdefault(Key("schedule", name), {})[module] = None
+    return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
+
+
+def limits_in(objects: Iterable[object]) -> list[Limit]:
+    """The limits among *objects*, and those of the handlers among them, sorted by name.
+
+    Raises:
+        ConfigurationError: there are two different declarations of one name.
+    """
+    found: dict[str, Limit] = {}
+    for limit in _declarations(list(objects)):
+        if isinstance(limit, Limit) and (other := found.setdefault(limit.name, limit)) != limit:
+            raise ConfigurationError(
+                f"the limit {limit.name} is declared twice: {other} and {limit}"
+            )
+    return [found[name] for name in sorted(found)]
+
+
+def _declarations(objects: list[object]) -> Iterator[Declaration]:
+    """The declarations among *objects*, and in the options and the modules of their handlers."""
+    handlers = _handlers(objects)
+    homes = dict.fromkeys(handler.function.__module__ for handler in handlers)
+    candidates = list(objects)
+    for home in homes:
+        candidates += getattr(sys.modules.get(home), "__dict__", {}).values()
+    for handler in handlers:
+        limits = handler.options.get("limits")
+        candidates += [
+            handler.options.get("queue"),
+            *(limits if isinstance(limits, Iterable) else ()),
+        ]
+    for each in candidates:
+        # `isinstance` alone would evaluate lazy objects, such as Django's settings.
+        if issubclass(type(each), Declaration) and isinstance(each, Declaration):
+            yield each
+
+
+def _handlers(objects: list[Any]) -> list[Handler[..., Any]]:
+    return [each for each in objects if issubclass(type(each), Handler)]

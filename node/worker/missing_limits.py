@@ -1,0 +1,67 @@
+"""Creates the limits that a worker's code declares, if they do not exist.
+
+It never changes a limit, because the worker may run older code than was last applied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from dataclasses import asdict
+
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.declarations import Limit
+from quorate.gateway.client.errors import Forbidden, LimitUnknown, RequestRefused
+from quorate.node.applying import is_too_new
+from quorate.node.logs import Rarely
+
+PATIENCE_SECONDS = 5.0  # After this time without an answer, the worker logs why it waits.
+PAUSE_SECONDS = 0.5
+
+log = logging.getLogger(__name__)
+
+
+async def create_missing(
+    limits: Sequence[Limit], urls: Sequence[str], credentials: Credentials
+) -> None:
+    """Create those of *limits* that do not exist. Waits for the cluster, and only logs refusals."""
+    rarely = Rarely(log)
+    async with Client(urls, patience_seconds=PATIENCE_SECONDS, **asdict(credentials)) as client:
+        left = list(limits)
+        while left:
+            try:
+                await _create(client, left[0])
+            except RequestRefused as error:
+                log.warning("cannot create the limit %s: %s", left[0].name, error)
+            except QuorateError as error:
+                rarely.warn("cannot look up the declared limits, trying again", str(error))
+                await asyncio.sleep(PAUSE_SECONDS)
+                continue
+            del left[0]
+
+
+async def _create(client: Client, limit: Limit) -> None:
+    try:
+        found = await client.limit(limit.name)
+    except Forbidden:
+        # This is the usual token of a worker. The nodes warn if the limit is missing.
+        log.debug("the token may not look up the limit %s", limit.name)
+        return
+    except LimitUnknown:
+        body = {"name": limit.name, **limit.settings}
+        try:
+            found = await client.call("set_limit", body | {"only_if_missing": True})
+        except RequestRefused as error:
+            if not is_too_new(error, "only_if_missing"):
+                raise
+            found = await client.call("set_limit", body)
+        log.info("created the limit %s", limit.name)
+    if not limit.matches(found):
+        log.info(
+            "the limit %s has other settings in the cluster than in the code;"
+            " `quorate apply` sets those of the code",
+            limit.name,
+        )

@@ -1,0 +1,79 @@
+"""The task that `quorate up --app` suggests."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from dataclasses import dataclass
+from datetime import date
+from enum import Enum
+from pathlib import Path
+from typing import Literal
+
+import pydantic
+import pytest
+
+from quorate import task
+from quorate.node.local.demo import curl_commands
+from quorate.node.local.examples import example_task
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+@dataclass
+class Line:
+    colour: Colour
+    day: date
+    note: str = ""
+
+
+class Order(pydantic.BaseModel):
+    lines: list[Line]
+    first: Line
+    coupon: str | None
+    count: int = 1
+
+
+def nothing() -> None: ...
+def text(address: str | None) -> None: ...
+def untyped(_context, value): ...
+def several(width: int, mode: Literal["fit", "fill"], dry: bool = False) -> None: ...
+def record(order: Order) -> None: ...
+def unknown(path: Path) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("function", "data"),
+    [
+        (nothing, None),
+        (text, "Hello World"),
+        (untyped, "Hello World"),
+        (several, {"width": 1, "mode": "fit"}),
+        (record, {"lines": [], "first": {"colour": "red", "day": "2030-01-31"}, "coupon": None}),
+    ],
+)
+def test_the_data_fits_the_handlers_parameters(function, data):
+    assert example_task([task("a")(function)]) == {"type": "a", "data": data}
+
+
+def test_the_simplest_handler_that_a_local_worker_runs_is_chosen():
+    handlers = [task("a")(several), task("b")(text), task("c", requires=["gpu"])(nothing)]
+
+    assert example_task(handlers)["type"] == "b"
+
+
+def test_no_task_is_suggested_if_none_can_be_made_up():
+    example = example_task([task("a")(unknown)])
+
+    assert "POST" not in curl_commands(["http://here"], example)
+
+
+def test_a_shell_reads_the_body_as_it_was_meant():
+    body = {"type": "it's", "data": "$HOME"}
+    line = next(
+        each for each in curl_commands(["http://here"], body).splitlines() if " -d " in each
+    )
+
+    assert json.loads(shlex.split(line)[1]) == body

@@ -1,0 +1,174 @@
+"""Applying the limits, queues and schedules that modules declare, on a node in this process."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from quorate import Client, Limit, Queue, Submission, schedule, task
+from quorate.cluster.errors import ConfigurationError
+from quorate.node.applying import ApplyOptions, applied
+from tests.fixtures import test_released
+
+
+def crm(count=10):
+    return Limit("crm", rate=f"{count}/minute", per="tenant")
+
+
+def scheduled(type_="report", cron="0 3 * * *", name=None, **options):
+    return schedule(cron, name=name)(task(type_, **options)(lambda: None))
+
+
+@pytest.fixture
+async def client(quorate_cluster):
+    async with Client(quorate_cluster.url) as opened:
+        yield opened
+
+
+async def apply(client, modules, **options):
+    changes = applied(client, modules, ApplyOptions(**options))
+    return [f"{each.kind} {each.name} {each.change}" async for each in changes]
+
+
+async def owners(client):
+    found = (*await client.limits(), *await client.queues(), *await client.schedules())
+    return {each["name"]: each["owners"] for each in found}
+
+
+async def test_declarations_are_created_once_and_then_updated(client):
+    images = Queue("images", rate="1/2.5", tenant_weights={"acme": 2})
+    shop = {"shop": [scheduled(limits={crm(): 2}, queue=images), Queue("plain")]}
+    unchanged = ["limit crm", "queue images", "queue plain", "schedule report"]
+
+    dry = await apply(client, shop, dry_run=True)
+    assert await owners(client) == {}
+    assert dry == await apply(client, shop)
+    assert dry == [
+        "limit crm created",
+        "queue images created",
+        "queue plain unchanged",
+        "schedule report created",
+    ]
+    assert await apply(client, shop) == [f"{each} unchanged" for each in unchanged]
+    assert await owners(client) == {"crm": ["shop"], "images": ["shop"], "report": ["shop"]}
+    assert (await apply(client, {"shop": [crm(20)]}))[0] == "limit crm updated"
+    assert (await client.limit("crm"))["rate"]["count"] == 20
+
+
+async def test_pruning_removes_only_what_the_modules_own(client):
+    await client.set_limit("by-hand", concurrency=1)
+    await client.put_schedule("customer-7", Submission("report"), every=3_600)
+    await apply(client, {"mail": [Limit("smtp", concurrency=1), crm()]})
+    await apply(client, {"shop": [crm(), Queue("images", weight=2), scheduled()]})
+
+    kept = await apply(client, {"shop": []})
+    pruned = await apply(client, {"shop": []}, prune=True)
+
+    assert kept == ["schedule report kept", "queue images kept", "limit crm kept"]
+    assert pruned == ["schedule report deleted", "queue images deleted", "limit crm disowned"]
+    assert await owners(client) == {
+        "by-hand": [],
+        "customer-7": [],
+        "crm": ["mail"],
+        "smtp": ["mail"],
+    }
+
+
+async def test_items_without_an_owner_are_adopted(client):
+    await client.set_limit("crm", rate="10/minute", per="tenant")
+    await client.set_queue("images", weight=5)
+
+    changes = await apply(client, {"shop": [crm(), Queue("images", weight=2)]})
+
+    assert changes == ["limit crm adopted", "queue images updated"]
+    assert await owners(client) == {"crm": ["shop"], "images": ["shop"]}
+
+
+@pytest.mark.parametrize(
+    "new",
+    [scheduled(name="nightly", cron="0 4 * * *"), scheduled("nightly")],
+    ids=["by its name", "with its function"],
+)
+async def test_a_renamed_schedule_replaces_the_old_one_and_stays_paused(client, new):
+    await apply(client, {"shop": [scheduled(), scheduled("other", "0 9 * * *")]})
+    await client.pause_schedule("report", note="holidays")
+
+    changes = await apply(client, {"shop": [new]})
+
+    assert changes == ["schedule report renamed", "schedule nightly created", "schedule other kept"]
+    shown = [(each["name"], each["paused"], each["note"]) for each in await client.schedules()]
+    assert shown == [("nightly", True, "holidays"), ("other", False, None)]
+
+
+async def test_a_declaration_can_move_to_another_module_and_change(client):
+    await apply(client, {"shop": [crm()], "limits": []})
+
+    assert await apply(client, {"shop": [], "limits": [crm(20)]}) == ["limit crm updated"]
+    assert await owners(client) == {"crm": ["limits"]}
+
+
+async def test_other_settings_for_an_item_of_other_modules_change_nothing(client):
+    await apply(client, {"tasks": [scheduled()]})
+    renamed = {"shop": [crm(), scheduled(cron="@hourly")]}
+
+    with pytest.raises(ConfigurationError, match=r"report belongs to tasks.*--take-over tasks"):
+        await apply(client, renamed)
+    assert await owners(client) == {"report": ["tasks"]}
+
+    await apply(client, renamed, taken_over=("tasks",))
+    assert await owners(client) == {"crm": ["shop"], "report": ["shop"]}
+
+
+async def test_named_applications_may_have_modules_of_the_same_name(client):
+    await apply(client, {"tasks": [scheduled()]}, application="shop")
+    await apply(client, {"tasks": [scheduled("other")]}, application="mail", prune=True)
+
+    assert await owners(client) == {"other": ["mail:tasks"], "report": ["shop:tasks"]}
+
+
+@pytest.mark.parametrize(
+    ("objects", "message"),
+    [
+        ([crm(), scheduled(limits=[crm(5)])], "the limit crm is declared twice: Limit"),
+        ([crm(), scheduled(priority=99)], "the schedule report is invalid: .*priority"),
+    ],
+)
+async def test_a_mistake_changes_nothing(client, objects, message):
+    with pytest.raises(ConfigurationError, match=message):
+        await apply(client, {"shop": objects})
+
+    assert await owners(client) == {}
+
+
+async def test_earlier_rules_get_the_settings_without_owners(tmp_path, caplog):
+    release = Path(test_released.__file__).with_name("released-0.2.0")
+    shutil.copytree(release / "data", tmp_path / "data")
+    written = json.loads((release / "contents.json").read_text("utf-8"))
+
+    async with test_released.serving(tmp_path / "data", written) as client:
+        first, second = [await apply(client, {"shop": [crm()]}, prune=True) for _ in range(2)]
+
+        assert (first, second) == (["limit crm created"], ["limit crm unchanged"])
+        assert (await client.limit("crm"))["owners"] == []
+    assert "the cluster records no owners" in caplog.text
+
+
+def test_the_command_prints_each_change(command_line, quorate_cluster, tmp_path):
+    (tmp_path / "limits.py").write_text("import quorate\ncrm = quorate.Limit('crm', rate='1/s')")
+
+    def run(*arguments):
+        return command_line.run("apply", *arguments, QUORATE_URL=quorate_cluster.url)
+
+    dry, real, missing = run("limits", "--dry-run"), run("limits", "--json"), run("limit")
+
+    assert dry.stdout.split() == ["kind", "name", "change", "note", "limit", "crm", "created"]
+    assert json.loads(real.stdout) == {
+        "kind": "limit",
+        "name": "crm",
+        "change": "created",
+        "note": None,
+    }
+    assert (missing.returncode, "there is no module 'limit'" in missing.stderr) == (2, True)
