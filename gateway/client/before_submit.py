@@ -1,10 +1,11 @@
-"""Middleware that applies the functions of `configure(before_submit=…)`. Does no I/O."""
+"""Middleware that adds `origin`, and applies `configure(before_submit=…)`. Does no I/O."""
 
 from __future__ import annotations
 
 from copy import copy
 from typing import TypeVar
 
+from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.defaults import sources
 from quorate.gateway.client.middleware import Outgoing
 from quorate.gateway.client.submissions import Submission
@@ -13,20 +14,26 @@ R = TypeVar("R")
 
 
 def before_submit(outgoing: Outgoing) -> None:
-    """Replace the tasks by what the functions make of them. This must be the first middleware."""
+    """Change the tasks as `prepared` does. This must be the first middleware."""
     if sources.before_submit:
         outgoing.tasks = [prepared(submission).body() for submission in outgoing.submissions]
+    elif (run := current_run.get()) is not None:
+        for task in outgoing.tasks:
+            task.setdefault("origin", run.task_id)
 
 
 def prepared(submission: Submission[R]) -> Submission[R]:
-    """Return what the functions make of *submission*, which itself stays as it is.
+    """Return *submission* with its `origin` in a handler, and as the functions have changed it.
 
-    Code that stores a submission calls this at once. It later sends the result with `Client.call`,
-    which has no middleware.
+    The argument itself stays as it is. Code that stores a submission calls this at once, and later
+    sends the result with `Client.call`, which has no middleware.
 
     Raises:
         TypeError: a function returned something other than a submission or None.
     """
+    if (run := current_run.get()) is not None:
+        submission = _copied(submission)
+        submission.options.setdefault("origin", run.task_id)
     for function in sources.before_submit:
         submission = _copied(submission)
         result = function(submission)

@@ -25,6 +25,7 @@ from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.schema.preferences import preferring_wait
+from quorate.gateway.wire.frames import without_members
 
 UNREACHED = 0
 UNAUTHORIZED = 401
@@ -54,6 +55,7 @@ _OVERLOADED = "overloaded"
 _QUEUE_FULL = "queue_full"
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full"})
+_UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
 _NOTHING: Mapping[str, object] = {}
 _RETRIED = frozenset({UNREACHED, _FULL, 503, LOST})
 
@@ -267,7 +269,11 @@ class Caller:
         """Pause if needed before a retry on the next node. Raise if no retry is allowed."""
         status, value = answer.status, answer.value
         if not _is_retried(answer):
-            raise refusal(status, value)
+            body = _without_unknown_origin(call, value)
+            if body is None:
+                raise refusal(status, value)
+            call.body = body
+            return
         call.failures += 1
         call.may_have_happened |= status == LOST and call.name not in READS
         self._nodes.avoid(url)
@@ -307,3 +313,17 @@ class Caller:
 
 def _is_retried(answer: Answer) -> bool:
     return answer.status in _RETRIED and answer.value.get("code") != _QUEUE_FULL
+
+
+def _without_unknown_origin(call: _Call, problem: Object) -> Mapping[str, object] | None:
+    """The body without `origin`, if an old node has refused that field. Otherwise None.
+
+    The client adds the field by itself, so it must not make a submission fail.
+    """
+    if call.name not in ("submit", "submit_batch") or not any(
+        error["field"].rpartition(".")[2] == "origin" and error["message"] in _UNKNOWN_FIELD
+        for error in problem.get("errors", ())
+    ):
+        return None
+    body = without_members(call.name, call.body, {"submit": frozenset({"origin"})})
+    return None if body == call.body else body

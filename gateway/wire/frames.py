@@ -33,12 +33,20 @@ _LATER_MEMBERS: Mapping[str, frozenset[str]] = {
 
 def without_later_members(name: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the call's *body* without the newer fields that old nodes would refuse."""
+    return without_members(name, body, _LATER_MEMBERS)
+
+
+def without_members(
+    name: str, body: Mapping[str, Any], by_call: Mapping[str, frozenset[str]]
+) -> Mapping[str, Any]:
+    """Return *body* without the fields that *by_call* lists. A batch loses those of `submit`."""
     if name == "submit_batch":
-        return {**body, "tasks": [without_later_members("submit", task) for task in body["tasks"]]}
-    later = _LATER_MEMBERS.get(name)
-    if later is None or later.isdisjoint(body):
+        tasks = [without_members("submit", task, by_call) for task in body["tasks"]]
+        return {**body, "tasks": tasks}
+    dropped = by_call.get(name)
+    if dropped is None or dropped.isdisjoint(body):
         return body
-    return {member: value for member, value in body.items() if member not in later}
+    return {member: value for member, value in body.items() if member not in dropped}
 
 
 PATH = "/connect"

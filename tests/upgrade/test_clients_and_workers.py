@@ -57,6 +57,25 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
             await failing.result(timeout=20)
 
 
+@task("hand_on", max_attempts=1)
+async def hand_on() -> list[str]:
+    async with Client() as client:
+        return [
+            await (await pay.asubmit(1)),
+            *[await each for each in await client.submit_many([pay.submission(2)])],
+        ]
+
+
+async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
+    start_cluster: StartCluster, released_root: Path
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with working(cluster.urls[0], pay, hand_on), Client(cluster.urls) as client:
+        handle = await client.submit(hand_on)
+
+        assert await handle.result(timeout=20) == ["1 EUR", "2 EUR"]
+
+
 @task("doze", process=True, queue="money")
 def doze(_context: Context, seconds: float) -> float:
     time.sleep(seconds)
