@@ -465,6 +465,13 @@ class Replica:
         """This node's estimate of the current cluster time, used to compute how old a task is."""
         return self._view.cluster_now_ms()
 
+    def skip_wall_time(self, duration_ms: int) -> None:
+        """In a test's cluster of one node, follow the host's clock that was just moved forward.
+
+        The leader would also notice that by itself, but only later, and not to the millisecond.
+        """
+        self._sequencer.skip(duration_ms)
+
     def _check_regularly(self) -> None:
         self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._snapshots.consider()

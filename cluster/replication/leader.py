@@ -273,6 +273,11 @@ class Sequencer:
         if command is not None:
             self._set_calendar(codec.pack_command(command))
 
+    def skip(self, duration_ms: int) -> None:
+        """Move wall time forward. `plan_tick` then resets the timer."""
+        self._clock.stopwatch.advance(duration_ms)
+        self._planned, self._planned_index = None, -1
+
     def decide(self, duty: Duty, command: Command[Any]) -> bool:
         """Propose a command for *duty*, unless its previous one is not applied yet.
 

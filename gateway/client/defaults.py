@@ -52,9 +52,12 @@ class ClientSettings:
     @property
     def credentials(self) -> Credentials:
         """The token and the TLS files. Those that the options lack come from the environment."""
-        get = self.options.get
+        options = self.options
         return Credentials.given(
-            get("token"), get("ca_file"), get("client_cert"), get("client_key")
+            options.get("token"),
+            options.get("ca_file"),
+            options.get("client_cert"),
+            options.get("client_key"),
         )
 
     def overridden(self, options: ClientOptions) -> ClientSettings:
@@ -147,8 +150,9 @@ def adopt_parent_cluster() -> None:
     """In a handler's process, use the worker's default cluster. Other children do not get it."""
     if passed := os.environ.pop(_PARENT_VARIABLE, None):
         is_of_test, urls, options = json.loads(passed)
-        source = sources.tests if is_of_test else sources.workers
-        source.append(ClientSettings(tuple(urls), options))
+        sources.workers.append(ClientSettings(tuple(urls), options))
+        if is_of_test:
+            sources.tests.append(ClientSettings(tuple(urls)))
 
 
 @lru_cache(maxsize=1)
@@ -158,14 +162,12 @@ def _chosen(
     worker: ClientSettings | None,
     variable: str | None,
 ) -> ClientSettings:
-    if test is not None:
-        return test.overridden(configured.options)
-    if worker is None:
-        return ClientSettings(configured.urls or _from_variable(variable), configured.options)
-    urls = configured.urls or worker.urls
+    named = (each.urls for each in (test, configured, worker) if each is not None and each.urls)
+    urls = next(named, None) or _from_variable(variable)
     # The worker's token must not go to another cluster.
-    inherited = ClientOptions() if set(urls).isdisjoint(worker.urls) else worker.options
-    return ClientSettings(urls, inherited).overridden(configured.options)
+    if worker is None or set(urls).isdisjoint(worker.urls):
+        return ClientSettings(urls, configured.options)
+    return ClientSettings(urls, worker.options).overridden(configured.options)
 
 
 def _from_variable(text: str | None) -> tuple[str, ...]:
@@ -192,7 +194,7 @@ def _plain_functions(given: Iterable[BeforeSubmit]) -> tuple[BeforeSubmit, ...]:
     if not isinstance(given, Iterable):
         raise TypeError(f"before_submit must be a list of functions, not {given!r}")
     functions = tuple(given)
-    for function in functions:
+    for function in cast("tuple[object, ...]", functions):
         if not callable(function) or inspect.iscoroutinefunction(function):
             raise TypeError(f"before_submit must contain plain functions, not {function!r}")
     return functions

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from quorate.node.testing.cluster import MemoryCluster
+    from quorate.node.testing.history import SubmittedTask
 
-__all__ = ["MemoryCluster"]
+__all__ = ["MemoryCluster", "SubmittedTask"]
 
 
 def __getattr__(name: str) -> Any:

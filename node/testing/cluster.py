@@ -1,155 +1,80 @@
 """A real cluster with one node in this process, for tests of programs that use Quorate.
 
-Replica, gateway and workers are the real ones and run on a background thread, so tests need no
+Replica, gateway and workers are the real ones and run on background threads, so tests need no
 event loop. Only the disk is replaced by memory. `pytest_plugin.py` has the fixture.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
+import math
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from aiohttp import web
 
-from quorate.cluster.host import Frames, RealHost
-from quorate.cluster.raft.storage import Storage
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
+from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.portal import Portal
+from quorate.gateway.client.relays import flush_relays, stop_relays
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
+from quorate.gateway.schema.timestamps import Duration, in_seconds
 from quorate.gateway.server.listener import serve
+from quorate.node.testing.clock import Clock
+from quorate.node.testing.history import History, SubmittedTask
+from quorate.node.testing.idleness import Idleness
+from quorate.node.testing.memory_host import MemoryHost
+from quorate.node.testing.raised import keep_exception, raised
+from quorate.node.worker.handlers import by_type, surroundings_in
+from quorate.node.worker.middleware import RunMiddleware
+from quorate.node.worker.open_resources import Resources
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.worker import TaskWorker, WorkerSettings
 
-
-class MemoryHost(RealHost):
-    """A `RealHost` that stores its data in memory instead of on disk.
-
-    When a test moves the wall clock forward, the host behaves as if it had slept, so delays end.
-    """
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._last_wall_ms = super().wall_ms()
-        self._advanced_ms = 0
-
-    def wall_ms(self) -> int:
-        before_ms, self._last_wall_ms = self._last_wall_ms, super().wall_ms()
-        self._advanced_ms += max(0, self._last_wall_ms - before_ms)
-        return self._last_wall_ms
-
-    def uptime_ms(self) -> int:
-        return super().uptime_ms() + self._advanced_ms
-
-    def open_storage(self, path: Path) -> Storage:
-        return MemoryStorage(path)
-
-    def open_log_thread(self) -> Executor:
-        return ThreadPoolExecutor(1, thread_name_prefix="log")
-
-    async def save(self, storage: Storage, name: str, frames: Frames) -> None:
-        draft = storage.open_draft()
-        for frame in frames():
-            draft.add(frame)
-        draft.commit(name)
-
-
-class MemoryStorage:
-    """A directory in memory."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._files: dict[str, bytearray] = {}
-
-    def names(self) -> list[str]:
-        return sorted(self._files)
-
-    def read(self, name: str) -> bytes:
-        return bytes(self._files[name])
-
-    def size(self, name: str) -> int:
-        return len(self._files[name])
-
-    def read_at(self, name: str, offset: int, size: int) -> bytes:
-        return bytes(self._files[name][offset : offset + size])
-
-    def open_append(self, name: str) -> _Growing:
-        return _Growing(self._files.setdefault(name, bytearray()))
-
-    def open_draft(self) -> _Draft:
-        return _Draft(self._files)
-
-    def remove(self, name: str) -> None:
-        self._files.pop(name, None)
-
-    def drop_cached(self, name: str) -> None:
-        """Do nothing: there is no disk behind the memory."""
-
-    def path(self, name: str) -> str:
-        return f"{self._path / name} (in memory)"
-
-    def close(self) -> None:
-        self._files.clear()
-
-
-class _Growing:
-    def __init__(self, content: bytearray) -> None:
-        self._content = content
-
-    def append(self, content: bytes) -> None:
-        self._content += content
-
-    def close(self) -> None:
-        """Do nothing: there is no file to close."""
-
-
-class _Draft:
-    def __init__(self, files: dict[str, bytearray]) -> None:
-        self._files = files
-        self._content = bytearray()
-
-    def add(self, content: bytes) -> None:
-        self._content += content
-
-    def commit(self, name: str) -> None:
-        self._files[name] = self._content
-
-    def discard(self) -> None:
-        """Do nothing: there is no file to delete."""
-
+R = TypeVar("R")
 
 HOST = "127.0.0.1"
 DRAIN_SECONDS = 1.0  # How long the end of a test waits for running handlers.
+LEAVE_SECONDS = 0.1  # How long the end of a test waits for clients to disconnect.
+IDLE_SECONDS = 60.0  # How long a test waits for an idle cluster.
 
 
 class MemoryCluster:
-    """One node and the workers started with `serve`. Leaving the context manager stops them."""
+    """One node and the workers started with `serve`. Leaving the context manager stops them.
+
+    Until then, it is the default cluster of this process. Its methods block, also in async tests.
+    """
 
     def __init__(self, *, tokens_file: Path | None = None) -> None:
         """With a *tokens_file*, clients and workers need tokens, as with a real node."""
         self._authenticator = Authenticator(tokens_file)
-        self._portal = Portal("quorate-cluster")
+        self._node_portal = Portal("quorate-cluster")
+        # The workers have a thread of their own, so that a handler cannot block the node.
+        self._workers_portal = Portal("quorate-workers")
         self._workers: list[tuple[TaskWorker, asyncio.Task[None]]] = []
+        self._names: list[str] = []
+        self._unscheduled: list[Handler[..., Any]] = []  # Their schedules may not exist yet.
 
     def __enter__(self) -> Self:
-        try:
-            self._replica, self._gateway = self._portal.run(_start(self._authenticator))
-        except BaseException:
-            self._portal.close(_nothing())
-            raise
-        port = self._gateway.addresses[0][1]
-        self.url = f"http://{HOST}:{port}"
-        self._as_default = cluster_of_test(self.url)
-        self._as_default.__enter__()
+        with ExitStack() as stack:
+            node = AsyncExitStack()
+            stack.callback(self._node_portal.close, _nothing())
+            stack.callback(lambda: self._node_portal.run(node.aclose()))
+            self._node_portal.run(self._start(node))
+            stack.enter_context(cluster_of_test(self.url))
+            stack.callback(stop_relays)
+            stack.callback(self._workers_portal.close, _nothing())
+            stack.callback(self._stop_workers)
+            self._stack = stack.pop_all()
         return self
 
     def __exit__(
@@ -158,11 +83,7 @@ class MemoryCluster:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        try:
-            self._portal.run(self._stop())
-        finally:
-            self._as_default.__exit__(None, None, None)
-            self._portal.close(_nothing())
+        self._stack.close()
 
     def serve(
         self,
@@ -170,13 +91,19 @@ class MemoryCluster:
         slots: int = 4,
         tags: Sequence[str] = (),
         name: str | None = None,
+        resources: Resources = (),
+        middleware: Iterable[RunMiddleware] | None = None,
     ) -> None:
         """Start a worker for these handlers. It serves the default queue and the handlers' queues.
 
         Without a *name*, workers are called `worker1`, `worker2` and so on.
 
+        The worker has the resources and the middleware of the handlers' modules. *resources* lists
+        further ones, or maps resources to their replacements. *middleware* replaces the modules'.
+
         Raises:
             RequestRefused: the cluster rejected the worker's registration.
+            ResourceFailed: a resource could not be opened.
         """
         settings = WorkerSettings(
             urls=self.url,
@@ -185,47 +112,172 @@ class MemoryCluster:
             tags=tags,
             drain_seconds=DRAIN_SECONDS,
         )
-        self._workers.append(self._portal.run(_work(handlers, settings)))
+        found = surroundings_in((), by_type(handlers).values())
+        chosen: Iterable[Any] = [*found.resources, *resources]
+        if isinstance(resources, Mapping):
+            chosen = {each: resources.get(each, each) for each in chosen}
+        around = [keep_exception, *(found.middleware if middleware is None else middleware)]
+        work = self._work(handlers, settings, resources=chosen, middleware=around)
+        self._workers.append(self._workers_portal.run(work))
+        self._names.append(settings.name)
+        self._unscheduled += [each for each in handlers if each.schedules]
 
-    async def _stop(self) -> None:
-        for worker, _running in self._workers:
-            worker.stop()
-        try:
+    def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
+        """Return all tasks of *handler* so far, oldest first. It need not be served."""
+        by_type([handler])  # Raises if it is not a handler.
+        flush_relays()
+        return self._node_portal.run(self._history.submitted(handler))
+
+    def run_until_idle(
+        self, *, raise_failures: bool = True, timeout: float | None = IDLE_SECONDS
+    ) -> None:
+        """Wait until the served handlers have run all tasks that are due, and their retries.
+
+        To skip the wait for a retry, the cluster's clock moves forward as in `advance`.
+
+        Raises:
+            Exception: with *raise_failures*, that of the first task that has become a dead letter
+                since the last call. It is `TaskFailed` if no handler in this process raised one.
+            RuntimeError: a task has run 1,000 times.
+            TimeoutError: the cluster is still busy after *timeout* seconds.
+        """
+        __tracebackhide__ = True
+        on_node = self._node_portal.run
+        until = on_node(self._begin_waiting(timeout))
+        changes = self._settle(until, skips_long_runs=False)
+        while on_node(self._skip_towards_retry(changes)):
+            changes = self._settle(until, skips_long_runs=False)
+        failure = on_node(self._history.take_failure())
+        if raise_failures and failure is not None:
+            raise failure
+
+    def advance(self, seconds: Duration) -> None:
+        """Let time pass for the cluster, so that delays, retries, schedules and rates become due.
+
+        The clock stops at each deadline until the served handlers have run what is due. It does not
+        wait for a run that takes more than five seconds. No lease expires, and no run times out.
+
+        The schedules of served handlers begin with the first call.
+
+        Raises:
+            RuntimeError, TimeoutError: as in `run_until_idle`, at one deadline.
+        """
+        duration = in_seconds(seconds)
+        if not isinstance(duration, int | float) or not 0 <= duration < math.inf:
+            raise ValueError(f"seconds must be a number or timedelta from 0 up, not {seconds!r}")
+        on_node = self._node_portal.run
+        on_node(self._begin_schedules())
+        self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+        until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
+        while on_node(self._clock.skip_towards(until_ms)):
+            self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
+
+    def _settle(self, until: float, *, skips_long_runs: bool) -> int:
+        """Wait until the workers are idle, and no outbox has a task. Returns `History.changes`."""
+        changes: int | None = None
+        while True:
+            flush_relays()  # Some databases can be read only on the test's thread.
+            waiting = self._idleness.wait(until, skips_long_runs=skips_long_runs)
+            before, changes = changes, self._node_portal.run(waiting)
+            if changes == before:
+                return changes
+
+    def _stop_workers(self) -> None:
+        async def stop() -> None:
+            for worker, _running in self._workers:
+                worker.stop()
             await asyncio.gather(*(running for _worker, running in self._workers))
-        finally:
-            await self._gateway.cleanup()
-            await self._replica.stop()
-            self._replica.free_state()
+
+        if self._workers:
+            self._workers_portal.run(stop())
+
+    # These run on the background threads.
+
+    async def _work(
+        self, handlers: Iterable[Handler[..., Any]], settings: WorkerSettings, **around: Any
+    ) -> tuple[TaskWorker, asyncio.Task[None]]:
+        raised.set(self._history.raised)
+        worker = TaskWorker(handlers, settings, **around)
+        running = asyncio.create_task(worker.run())
+        joining = asyncio.create_task(worker.joined())
+        await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)
+        if running.done():
+            joining.cancel()
+            await running
+        return worker, running
+
+    async def _start(self, stack: AsyncExitStack) -> None:
+        host = MemoryHost()
+        self._replica, port = await stack.enter_async_context(_node(host, self._authenticator))
+        self.url = f"http://{HOST}:{port}"
+        self._history = History(self._replica.machine)
+        stack.callback(self._history.clear)
+        stack.enter_context(self._replica.subscribed(self._history))
+        self._clock = Clock(self._replica, host)
+        self._idleness = Idleness(self._replica, self._clock, self._history, self._names)
+
+    async def _begin_waiting(self, seconds: float | None) -> float:
+        """Count runs from zero. Returns the loop time at which the wait must end."""
+        self._history.runs.clear()
+        return math.inf if seconds is None else asyncio.get_running_loop().time() + seconds
+
+    async def _skip_towards_retry(self, changes: int) -> bool:
+        """Returns False if no task waits for a retry, and the cluster has stayed idle."""
+        if changes != self._history.changes:
+            return True
+        due_ms = self._clock.next_retry_ms(self._history.retried())
+        if due_ms is not None:
+            await self._clock.skip_towards(due_ms)
+        return due_ms is not None
+
+    async def _begin_schedules(self) -> None:
+        """Create the schedules of the served handlers, except for those that the test has made."""
+        handlers, self._unscheduled = self._unscheduled, []
+        if not handlers:
+            return
+        async with Client(self.url) as client:
+            known = {each["name"] for each in await client.schedules()}
+            for handler in handlers:
+                for name, arguments, options in handler.schedules:
+                    if name not in known:
+                        await client.put_schedule(name, handler.submission(**arguments), **options)
 
 
-async def _start(authenticator: Authenticator) -> tuple[Replica, web.AppRunner]:
+@asynccontextmanager
+async def _node(
+    host: MemoryHost, authenticator: Authenticator
+) -> AsyncIterator[tuple[Replica, int]]:
+    """Run a node. Yields its replica and its HTTP port."""
     app = create_app(defaults=SubmitDefaults(), authenticator=authenticator)
     gateway = await serve(app, HOST, 0)
     settings = ReplicaSettings(
         node_id="node1", members={"node1": f"{HOST}:0"}, data=Path("memory"), http=HOST
     )
     try:
-        replica = await Replica.start(settings, MemoryHost())
+        replica = await Replica.start(settings, host)
     except BaseException:
         await gateway.cleanup()
         raise
-    # Enable all features now. Otherwise the leader would enable them only after a delay.
-    await replica.propose(RaiseVersion(NEWEST_VERSION))
-    open_app(app, replica)
-    return replica, gateway
+    try:
+        # Enable all features now. Otherwise the leader would enable them only after a delay.
+        await replica.propose(RaiseVersion(NEWEST_VERSION))
+        open_app(app, replica)
+        yield replica, gateway.addresses[0][1]
+    finally:
+        await _close(gateway)
+        await replica.stop()
+        replica.free_state()
 
 
-async def _work(
-    handlers: Iterable[Handler[..., Any]], settings: WorkerSettings
-) -> tuple[TaskWorker, asyncio.Task[None]]:
-    worker = TaskWorker(handlers, settings)
-    running = asyncio.create_task(worker.run())
-    joining = asyncio.create_task(worker.joined())
-    await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)
-    if running.done():
-        joining.cancel()
-        await running
-    return worker, running
+async def _close(gateway: web.AppRunner) -> None:
+    """Close the gateway. A client whose event loop is not running cannot disconnect by itself."""
+    server = gateway.server
+    closing = asyncio.create_task(gateway.cleanup())
+    _, running = await asyncio.wait([closing], timeout=LEAVE_SECONDS)
+    for connection in server.connections if running and server is not None else ():
+        if connection.transport is not None:
+            connection.transport.abort()
+    await closing
 
 
 async def _nothing() -> None:

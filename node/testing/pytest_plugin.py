@@ -16,9 +16,10 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def quorate_cluster() -> Iterator[MemoryCluster]:
-    """A cluster with one node, in memory.
+    """A cluster with one node, in memory. During the test, it is the default cluster.
 
-    Start workers with its `serve` method, and connect clients to its `url`.
+    `serve` starts workers, `run_until_idle` waits for them, and `advance` lets time pass.
+    `submitted` lists the tasks of a handler.
     """
     from quorate.node.testing.cluster import MemoryCluster  # noqa: PLC0415 - Keeps other tests fast.
 

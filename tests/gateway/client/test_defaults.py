@@ -7,10 +7,13 @@ import pytest
 
 from quorate import BlockingClient, Client, Context, Submission, configure, task
 from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.defaults import cluster_of_test, cluster_of_worker, default_settings
 from quorate.node.testing import MemoryCluster
+from tests.node.testing import shop
+from tests.node.working import working
 
 request_id = ContextVar("request_id")
 
@@ -108,6 +111,22 @@ async def test_a_handler_submits_without_blocking(quorate_cluster):
     handle = await greet.asubmit("Ann")
 
     assert await handle.result(timeout=30) == "Ann"
+
+
+async def test_handlers_of_all_kinds_submit_with_the_worker_s_token(tmp_path):
+    token, tokens_file = new_token(), tmp_path / "tokens.toml"
+    tokens_file.write_text(described(token_of("shop", digest_of(token), ["work", "submit"], [])))
+
+    with MemoryCluster(tokens_file=tokens_file) as cluster:
+        async with working(cluster.url, *shop.HANDING_ON, token=token), Client(token=token) as own:
+            handles = [await own.submit(each) for each in shop.HANDING_ON]
+            origins = {(await each.ended(timeout=60))["id"] for each in handles}
+
+        tasks = cluster.submitted(shop.welcome)
+
+    assert {(each["origin"], each["submitted_by"]) for each in tasks} == {
+        (origin, "shop") for origin in origins
+    }
 
 
 def test_a_client_without_addresses_follows_the_default_cluster():

@@ -1,0 +1,86 @@
+"""The time of a test's cluster, which skips forward from one deadline to the next.
+
+Wall time jumps, as after a sleep of the host. Cluster time does not, so no lease expires and no run
+times out. Rate limits count in cluster time, so their state is moved back instead. That bypasses
+the log, which is safe only because the cluster has one node and never restarts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.commands import Tick
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.model import PENDING
+from quorate.cluster.state_machine.records.limiters import _STEPS_PER_MS, Limiter
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.node.testing.memory_host import MemoryHost
+
+
+class Clock:
+    """Reads and moves wall time. Use it on the node's event loop."""
+
+    def __init__(self, replica: Replica, host: MemoryHost) -> None:
+        self._replica = replica
+        self._machine = replica.machine
+        self._host = host
+
+    async def tick(self) -> int:
+        """Let the cluster carry out what is due, and return the wall time in milliseconds."""
+        await self._replica.propose(Tick())
+        return self._machine.wall_time_ms
+
+    @property
+    def is_anything_due(self) -> bool:
+        """Whether the last log entry has left work that was due."""
+        machine = self._machine
+        cluster_ms, wall_ms = machine.next_deadline()
+        return (cluster_ms is not None and cluster_ms <= machine.cluster_time_ms) or (
+            wall_ms is not None and wall_ms <= machine.wall_time_ms
+        )
+
+    def next_retry_ms(self, retried: Iterable[Task]) -> int | None:
+        """The wall time at which the first wait of these tasks ends, if time can end one."""
+        return min((due_ms for task in retried for due_ms in self._waits_of(task)), default=None)
+
+    async def skip_towards(self, until_ms: int) -> bool:
+        """Skip to the next deadline, but not beyond *until_ms*. Returns False if that has come."""
+        now_ms = await self.tick()
+        if now_ms >= until_ms:
+            return False
+        state = self._machine.state
+        deadlines = (self._machine.next_deadline().wall_ms, self._opens_ms(state.flow.timers.first))
+        duration_ms = min([until_ms, *(each for each in deadlines if each is not None)]) - now_ms
+        if duration_ms > 0:
+            self._host.skip(duration_ms)
+            self._replica.skip_wall_time(duration_ms)
+            for limiter in list(_limiters(state)):
+                limiter.free_from = max(0, limiter.free_from - duration_ms * _STEPS_PER_MS)
+                usage.reopen(state, limiter)
+        return True
+
+    def _waits_of(self, task: Task) -> Iterator[int]:
+        if task.run is not None and task.run.retry_at_ms is not None:
+            yield task.run.retry_at_ms
+        elif task.status is PENDING:
+            for limiter, _units in self._machine.state.flow.limiters_of(task.spec):
+                ends = (self._opens_ms(limiter), limiter.paused_until_ms)
+                yield from (each for each in ends if each is not None)
+
+    def _opens_ms(self, limiter: Limiter | None) -> int | None:
+        """The wall time at which the timer of *limiter* is due."""
+        if limiter is None or limiter.timer is None:
+            return None
+        return limiter.timer[0] - self._machine.cluster_time_ms + self._machine.wall_time_ms
+
+
+def _limiters(state: State) -> Iterator[Limiter]:
+    for limit in state.flow.listing:
+        yield from limit.limiters.values()
+    for namespace in state.namespaces.values():
+        for queue in namespace.queues:
+            if queue.limiter is not None:
+                yield queue.limiter
+            yield from (queue.tenant_limiters or {}).values()

@@ -1,0 +1,137 @@
+"""What has happened to the tasks of a test's cluster, including those that it no longer keeps.
+
+It only reads the state. Use `History` on the node's event loop.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Any, Generic, TypeVar, cast
+
+import msgpack
+
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import FAILED, RETRYING
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.searches.queries import task_view
+from quorate.gateway.client.errors import TaskFailed
+from quorate.gateway.resources.task_responses import shown_task
+from quorate.gateway.wire.encoding import Format, written
+from quorate.node.testing.raised import Raised
+from quorate.node.worker.tasks import Handler
+
+R = TypeVar("R")
+
+
+class SubmittedTask(Mapping[str, Any], Generic[R]):
+    """A task as it was when the test asked. `task["tenant"]` gives any field of the HTTP API."""
+
+    def __init__(
+        self, handler: Handler[..., R], fields: Mapping[str, Any], argument: str | None
+    ) -> None:
+        self._handler = handler
+        self._fields = fields
+        self._argument = argument
+        self.id: str = fields["id"]
+        self.status: str = fields["status"]
+
+    @cached_property
+    def arguments(self) -> dict[str, Any]:
+        """The handler's arguments by name, with their annotated types."""
+        return self._handler.read(self._handler.bind(self["data"], self._argument))
+
+    @property
+    def result(self) -> R | None:
+        """The result with its annotated type, or None if the task has not completed."""
+        if self.status != "completed":
+            return None
+        return cast("R", self._handler.returns.read(self["result"]))
+
+    def __getitem__(self, name: str) -> Any:
+        return self._fields[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._fields)
+
+    def __len__(self) -> int:
+        return len(self._fields)
+
+    def __repr__(self) -> str:
+        return f"<{self.status} task {self['type']!r} with {self['data']!r}>"
+
+
+class History:
+    """Follows the cluster's events, as a `Subscriber`."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self.raised: Raised = {}
+        self.runs: Counter[str] = Counter()  # The leases of each task since it was last cleared.
+        self.changes = 0  # How many tasks were submitted or leased.
+        self._machine = machine
+        self._tasks: list[Task] = []
+        self._retried: dict[str, Task] = {}
+        self._unreported: dict[str, Task] = {}  # Dead letters, oldest first.
+
+    def dispatch(self, *events: Event) -> None:
+        """Handle the next events."""
+        for event in events:
+            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+            if task is None:
+                continue
+            self.changes += event.kind in ("submitted", "leased")
+            if event.kind == "submitted":
+                self._tasks.append(task)
+            elif event.kind == "leased":
+                self.runs[task.id] += 1
+            elif event.kind == "failed":
+                self._unreported[task.id] = task
+            elif event.status == RETRYING:
+                self._retried[task.id] = task
+
+    def missed(self) -> None:
+        """Do nothing: a single node misses no events."""
+
+    def clear(self) -> None:
+        """Drop all tasks, so that their memory can be freed."""
+        for each in (self._tasks, self._retried, self._unreported, self.raised):
+            each.clear()
+
+    def retried(self) -> list[Task]:
+        """Return the unfinished tasks that wait for a retry, or have waited for one."""
+        state = self._machine.state
+        self._retried = {
+            task_id: task
+            for task_id, task in self._retried.items()
+            if not task.status.is_final and state.task(DEFAULT_NAMESPACE, task_id) is task
+        }
+        return list(self._retried.values())
+
+    async def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
+        """Return the tasks of *handler*, oldest first."""
+        return [
+            SubmittedTask(handler, await self._fields(task), task.spec.argument)
+            for task in self._tasks
+            if task.spec.type == handler.name
+        ]
+
+    async def take_failure(self) -> Exception | None:
+        """Return the exception of the first dead letter since the last call, if there is one."""
+        tasks, self._unreported = self._unreported.values(), {}
+        task = next((each for each in tasks if each.status is FAILED), None)
+        if task is None:
+            return None
+        token, error = self.raised.get(task.id, (None, None))
+        run = task.run
+        # The last run may have ended in another way, such as a timeout.
+        if error is not None and run is not None and token == run.lease_token == run.accepted_token:
+            return error
+        return TaskFailed(await self._fields(task))
+
+    async def _fields(self, task: Task) -> Mapping[str, Any]:
+        response = shown_task(task_view(self._machine.state, task))
+        fields: Mapping[str, Any] = msgpack.unpackb(await written(response, Format.MSGPACK))
+        return fields

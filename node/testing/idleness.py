@@ -1,0 +1,95 @@
+"""Waits until the workers of a test's cluster have run everything that is due.
+
+It only reads the state. Use it on the node's event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+
+from quorate.cluster.errors import NotCaughtUp
+from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.model import PENDING, PROCESSING
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.node.testing.clock import Clock
+from quorate.node.testing.history import History
+
+RUNS_MAX = 1_000
+LONG_RUN_SECONDS = 5.0  # `advance` does not wait for a run that has already taken this long.
+_LOOK_SECONDS = 0.1  # How often to look while nothing is written to the log.
+
+
+class Idleness:
+    """Decides whether the workers with the given *names* have work. Other workers do not count."""
+
+    def __init__(
+        self, replica: Replica, clock: Clock, history: History, names: Collection[str]
+    ) -> None:
+        self._replica = replica
+        self._machine = replica.machine
+        self._clock = clock
+        self._history = history
+        self._names = names
+
+    async def wait(self, until: float, *, skips_long_runs: bool) -> int:
+        """Wait until there is no work, and return `History.changes`.
+
+        Raises:
+            RuntimeError: a task has run `RUNS_MAX` times.
+            TimeoutError: there is still work at the loop time *until*.
+        """
+        is_confirmed = False
+        while True:
+            self._check_runs()
+            work = self._work(skips_long_runs=skips_long_runs)
+            if work is None and is_confirmed and not self._clock.is_anything_due:
+                return self._history.changes
+            if asyncio.get_running_loop().time() >= until:
+                raise TimeoutError(f"the cluster did not become idle: {work or 'tasks go on'}")
+            is_confirmed = work is None
+            if is_confirmed:
+                await self._clock.tick()
+                continue
+            with contextlib.suppress(NotCaughtUp):
+                index = self._machine.applied_index + 1
+                await self._replica.wait_applied(index, timeout_seconds=_LOOK_SECONDS)
+
+    def _check_runs(self) -> None:
+        for task in self._history.retried():
+            # A run in progress may be the last one.
+            if self._history.runs[task.id] - (task.status is PROCESSING) >= RUNS_MAX:
+                raise RuntimeError(
+                    f"task {task.id} of type {task.spec.type!r} has run {RUNS_MAX:,} times"
+                    " and has not ended"
+                )
+
+    def _work(self, *, skips_long_runs: bool) -> str | None:
+        """Describe some work that is not done yet."""
+        state = self._machine.state
+        if state.of(Schedules).unplanned:
+            return "a schedule's next times are not known"
+        has_pending = state.namespace(DEFAULT_NAMESPACE).tally.by_status[PENDING] > 0
+        for worker in state.sessions.values():
+            if worker.name not in self._names:
+                continue
+            if run := self._run_of(worker, skips_long_runs=skips_long_runs):
+                return run
+            if has_pending and not worker.epoch:
+                return f"{worker.name} has not asked for tasks yet"
+            is_held_up = not worker.free_slots or state.flow.overruns.of_worker(worker.number)
+            if has_pending and is_held_up and not skips_long_runs:
+                return f"tasks wait while {worker.name} has a handler that does not stop"
+        return None
+
+    def _run_of(self, worker: Worker, *, skips_long_runs: bool) -> str | None:
+        tasks = self._machine.state.namespace(worker.namespace).tasks
+        long_ago_ms = self._replica.cluster_now_ms() - LONG_RUN_SECONDS * 1000
+        for task in map(tasks.__getitem__, worker.leases.values()):
+            leased_at_ms = 0 if task.run is None else task.run.leased_at_ms or 0
+            if not skips_long_runs or leased_at_ms > long_ago_ms:
+                return f"task {task.id} of type {task.spec.type!r} is running"
+        return None
