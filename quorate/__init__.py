@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from quorate.node.worker.middleware import middleware as middleware
     from quorate.node.worker.resources import Resource
     from quorate.node.worker.resources import resource as resource
+    from quorate.node.worker.retry import Retry
     from quorate.node.worker.schedules import schedule
     from quorate.node.worker.tasks import Handler, task
     from quorate.node.worker.worker import TaskWorker as Worker
@@ -71,6 +72,7 @@ __all__ = [
     "RequestRefused",
     "Resource",
     "ResourceFailed",
+    "Retry",
     "Submission",
     "TaskCancelled",
     "TaskExpired",
@@ -89,6 +91,7 @@ _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule",
 _HOMES = {
     "Resource": "quorate.node.worker.resources",
     "ResourceFailed": "quorate.cluster.errors",
+    "Retry": "quorate.node.worker.retry",
     "middleware": "quorate.node.worker.middleware",
     "resource": "quorate.node.worker.resources",
 }

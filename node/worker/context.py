@@ -5,6 +5,7 @@ It does no I/O: progress and checkpoints are passed to callbacks.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import threading
 from collections.abc import Callable, Mapping, MutableMapping
@@ -22,6 +23,10 @@ StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown"]
 _MEMBERS = {"progress", "checkpoint"}
 
 
+def _has_checkpoint(value: Any) -> bool:
+    return isinstance(value, dict) and "checkpoint" in value and value.keys() <= _MEMBERS
+
+
 @dataclass(frozen=True, slots=True)
 class Progress:
     """The progress and the checkpoint of a task, each None if there is none.
@@ -37,13 +42,12 @@ class Progress:
     @classmethod
     def read(cls, value: Any) -> Progress:
         """Decode the value left by an earlier attempt. Only its checkpoint is used."""
-        if isinstance(value, dict) and "checkpoint" in value and value.keys() <= _MEMBERS:
-            return cls(checkpoint=value["checkpoint"])
-        return NO_PROGRESS
+        return cls(checkpoint=value["checkpoint"]) if _has_checkpoint(value) else NO_PROGRESS
 
     def written(self) -> Any:
         """Return the value that the cluster stores."""
-        if self.checkpoint is None:
+        # Progress that looks like a checkpoint is wrapped too, so that nobody takes it for one.
+        if self.checkpoint is None and not _has_checkpoint(self.shown):
             return self.shown
         if self.shown is None:
             return {"checkpoint": self.checkpoint}
@@ -127,6 +131,10 @@ class Context:
     type: str = ""
     queue: str = "default"
     attempt: int = 1
+    max_attempts: int = 4
+    deliveries: int = 1  # How often the task was leased. Unlike `attempt`, it counts every run.
+    tenant: str | None = None
+    key: str | None = None
     # Increases with each lease, so your own storage can use it as a fencing token.
     lease_token: int = 0
     meta: Mapping[str, str] = field(default_factory=dict)
@@ -148,6 +156,16 @@ class Context:
         Once the handler has read True, what it returns is not the task's result.
         """
         return self.cancelled.is_set()
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether the task fails for good if this run fails."""
+        return self.attempt >= self.max_attempts
+
+    def raise_if_cancelled(self) -> None:
+        """Raise `asyncio.CancelledError` if the handler should stop, also in a plain handler."""
+        if self.is_cancelled:
+            raise asyncio.CancelledError
 
     @property
     def log(self) -> TaskLog:

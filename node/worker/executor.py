@@ -30,6 +30,7 @@ from quorate.node.worker.outcomes import (
 )
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.resources import Resource
+from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_logs import log_with_traceback
 from quorate.node.worker.tasks import Handler, kept
 
@@ -37,6 +38,7 @@ END_SECONDS = 3.0  # How long an async handler may clean up when its worker stop
 # How many times workers try to start a task whose data the submitter did not check against the
 # handler's parameters. Together, these tries take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
+_ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
 
 log = logging.getLogger(__name__)
 
@@ -89,6 +91,11 @@ class HandlerRun:
             type=lease["type"],
             queue=lease["queue"],
             attempt=lease["attempt"],
+            # Older nodes do not send the next four fields.
+            max_attempts=lease.get("max_attempts", _ATTEMPTS_MAX),
+            deliveries=lease.get("deliveries") or lease["attempt"],
+            tenant=lease.get("tenant"),
+            key=lease.get("key"),
             lease_token=lease["lease_token"],
             meta=lease["meta"],
             traceparent=lease["traceparent"],
@@ -215,11 +222,15 @@ class HandlerRun:
 
     def _log(self, failed: Failed, error: BaseException) -> None:
         """Log the failure with the traceback, which may come from the handler's process."""
+        if failed.is_snooze:
+            return
         context = self.context
         task = f"task {context.task_id} of type {context.type}"
         raised = f"{task} failed in attempt {context.attempt}"
         if not failed.started:
             log.warning("%s could not be started and is tried again: %s", task, failed.error)
+        elif isinstance(error, Retry) and not context.is_last_attempt:
+            log.warning("%s: %s", raised, failed.error)
         elif failed.exception is None:
             log.error("%s: %s", raised, failed.error)
         elif isinstance(error.__cause__, RaisedInProcess):

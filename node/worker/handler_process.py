@@ -115,7 +115,8 @@ class _Reporter:
             else:
                 return
         kind = "failed" if outcome.started else "not_started"
-        self._send(kind, outcome.error, outcome.retry, outcome.interrupted, outcome.exception)
+        details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
+        self._send(kind, outcome.error, *details)
 
     def _send(self, *message: Any) -> None:
         packed = msgpack.packb((self._token, *message), default=simplified)

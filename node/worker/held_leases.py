@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
 from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
 from quorate.node.worker.context import StopReason
-from quorate.node.worker.outcomes import Completed, Outcome, UnreportableError, failure
+from quorate.node.worker.outcomes import Completed, Outcome, UnreportableError, failure, fallback
 
 log = logging.getLogger(__name__)
 
@@ -318,6 +318,12 @@ class HeldLeases:
         held.failures = 0
         if status >= 400 and ask.name != "release":
             detail = value.get("detail", f"HTTP {status}")
+            instead = fallback(held.outcome, value.get("code")) if ask.name == "fail" else None
+            if instead is not None:
+                log.warning("task %s: Retry was rejected: %s; %s", held.task_id, detail, instead[1])
+                held.outcome = instead[0]
+                self._report(held)
+                return
             log.warning("task %s: the call %r was rejected: %s", held.task_id, ask.name, detail)
             if ask.name == "complete" and status not in {404, 409, 410}:
                 # Another attempt would produce the same invalid result.
@@ -373,4 +379,6 @@ class HeldLeases:
                 body["started"] = False
             if outcome.exception is not None:
                 body["exception"] = outcome.exception
+            if outcome.choice:
+                body |= outcome.choice
         self._calls.ask(name, body, held.token)

@@ -6,7 +6,7 @@ This module only defines the values. The worker's session sends them to the clus
 from __future__ import annotations
 
 from concurrent.futures import BrokenExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
 from typing import Any
@@ -20,6 +20,7 @@ from quorate.node.worker.exceptions import (
     message_of,
     repr_of,
 )
+from quorate.node.worker.retry import Retry
 
 ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
@@ -43,7 +44,7 @@ class Failed:
     If *started* is false, the handler did not run because the task does not match this worker's
     code, and another worker gets the task. *interrupted* means that SIGTERM or SIGINT ended the
     handler's process or one of its child processes. *exception* describes the handler's exception,
-    if there is one.
+    if there is one. *choice* is that of the `Retry` that the handler raised, if it did.
     """
 
     error: str
@@ -51,6 +52,12 @@ class Failed:
     started: bool = True
     interrupted: bool = False
     exception: Description | None = field(default=None, compare=False)
+    choice: dict[str, Any] | None = None
+
+    @property
+    def is_snooze(self) -> bool:
+        """Whether the handler asked to run again, and the run is no failure."""
+        return self.choice is not None and "counts" in self.choice
 
 
 Outcome = Completed | Failed
@@ -106,6 +113,8 @@ def failure(error: BaseException) -> Failed:
 
     GiveUp and ProcessFailedError are shown without their type.
     """
+    if isinstance(error, Retry):
+        return _chosen(error)
     is_bare = isinstance(error, GiveUp | ProcessFailedError)
     message = message_of(error)
     text = message if is_bare else f"{type(error).__name__}: {message}"
@@ -124,6 +133,37 @@ def failure(error: BaseException) -> Failed:
         interrupted=_is_interruption(error),
         exception=None if is_own else describe(error),
     )
+
+
+def _chosen(retry: Retry) -> Failed:
+    reason, cause = message_of(retry), retry.__cause__
+    if isinstance(cause, RaisedInProcess):  # The handler's process has written the whole error.
+        return Failed(reason, exception=cause.description, choice=retry.choice)
+    if not reason and cause is not None:
+        reason = f"{type(cause).__name__}: {message_of(cause)}"
+    if not retry.counts:
+        return Failed(_bounded(reason), choice=retry.choice)
+    text = f"Retry: {reason}" if reason else "Retry"
+    return Failed(_bounded(text), exception=describe(retry), choice=retry.choice)
+
+
+def fallback(outcome: Outcome | None, code: object) -> tuple[Failed, str] | None:
+    """What to report if the cluster has refused a `Retry` with this *code*, and what that means.
+
+    None if the outcome is no `Retry`, or if no other report would be accepted.
+    """
+    if not isinstance(outcome, Failed) or not outcome.choice:
+        return None
+    if code in ("limit_unused", "limit_unknown") and "pause" in outcome.choice:
+        rest = {name: value for name, value in outcome.choice.items() if name != "pause"}
+        return replace(outcome, choice=rest), "the task is retried without a pause"
+    if code not in ("upgrade_pending", "invalid"):  # Older nodes do not know the fields.
+        return None
+    # Under older rules, only a run that has not started uses no attempt.
+    plain = Failed(
+        outcome.error or "Retry", started=not outcome.is_snooze, exception=outcome.exception
+    )
+    return plain, "until the cluster is upgraded, it chooses the delay itself and pauses no limit"
 
 
 def _is_interruption(error: BaseException | None) -> bool:

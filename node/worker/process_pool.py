@@ -26,6 +26,7 @@ from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import ProcessFailedError, is_stopped
+from quorate.node.worker.retry import Retry
 from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
@@ -82,6 +83,7 @@ class Processes:
 
         Raises:
             GiveUp: the handler raised it, or cannot run in a process at all.
+            Retry: the handler raised it.
             NotStarted: the process found no such handler, or one with other parameters.
             ProcessFailedError: the handler raised an exception, or its process died.
         """
@@ -194,10 +196,12 @@ class _Process:
         self.is_idle = True
         if kind == "completed":
             return values[0]
-        error, may_retry, interrupted, exception = values
+        error, may_retry, interrupted, exception, choice = values
         if kind == "not_started":
             raise NotStarted(error)
         cause = None if exception is None else RaisedInProcess(exception)
+        if choice is not None:
+            raise Retry.of_choice(error, choice) from cause
         if not may_retry:
             raise GiveUp(error) from cause
         raise ProcessFailedError(error, interrupted=interrupted) from cause
@@ -274,6 +278,10 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "type": context.type,
         "queue": context.queue,
         "attempt": context.attempt,
+        "max_attempts": context.max_attempts,
+        "deliveries": context.deliveries,
+        "tenant": context.tenant,
+        "key": context.key,
         "lease_token": context.lease_token,
         "meta": dict(context.meta),
         "traceparent": context.traceparent,

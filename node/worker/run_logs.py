@@ -22,7 +22,7 @@ from quorate.node.logs import TASK_FIELDS, LineFormatter, may_block
 from quorate.node.terminal import echo
 from quorate.node.worker.context import Context
 from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.outcomes import STOPPED, Completed, Outcome
+from quorate.node.worker.outcomes import STOPPED, Completed, Failed, Outcome
 
 BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
 FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.
@@ -77,6 +77,8 @@ def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> N
         how = "completed in"
     elif outcome is STOPPED and context.cancelled.reason == "cancelled":
         how = "was cancelled after"
+    elif isinstance(outcome, Failed) and outcome.is_snooze:
+        how = "asked to run again later, after"
     else:
         return
     took = f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"

@@ -50,4 +50,4 @@ class _Recording:
             return
         is_stopped = isinstance(error, asyncio.CancelledError | GeneratorExit)
         failed = STOPPED if is_stopped else failure(error)
-        self._span.end(failed.error, failed.exception)
+        self._span.end(None if failed.is_snooze else failed.error, failed.exception)

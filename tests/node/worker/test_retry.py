@@ -1,0 +1,189 @@
+"""`Retry`, and what a handler's context says of its attempts."""
+
+import asyncio
+import contextlib
+import logging
+import pickle
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import pytest_asyncio
+
+from quorate import Client, Context, Retry, TaskFailed
+from quorate.cluster.replica import Replica
+from quorate.cluster.settings import ReplicaSettings
+from quorate.gateway.resources import task_options
+from quorate.node.local.cluster import wait_until
+from quorate.node.worker import retry
+from quorate.node.worker.context import Progress
+from quorate.node.worker.outcomes import failure
+from tests.gateway.conftest import serve_replica
+from tests.node.worker.retrying_handlers import crm, in_process, on_loop, on_thread
+from tests.node.working import working
+
+HANDLERS = (on_loop, on_thread, in_process)
+each_kind = pytest.mark.parametrize("handler", HANDLERS, ids=lambda each: each.function.__name__)
+in_module_loop = pytest.mark.asyncio(loop_scope="module")
+NEVER = {"initial": 3_600}  # A backoff that no test waits for.
+
+
+@contextlib.asynccontextmanager
+async def served(data, **settings):
+    members = {"n1": "127.0.0.1:0"}
+    replica = await Replica.start(
+        ReplicaSettings(node_id="n1", members=members, data=data, http="127.0.0.1:0", **settings)
+    )
+    runner = await serve_replica(replica)
+    url = f"http://127.0.0.1:{runner.addresses[0][1]}"
+    try:
+        async with Client(url) as client:
+            await client.set_limit(crm.name, concurrency=5, per="tenant")
+            async with working(url, *HANDLERS, slots=1):
+                yield client
+    finally:
+        await runner.cleanup()
+        await replica.stop()
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def client(tmp_path_factory):
+    async with served(tmp_path_factory.mktemp("node")) as client:
+        yield client
+
+
+async def retrying(client, handle):
+    async def is_retrying():
+        return (await client.task(handle.id))["status"] == "retrying"
+
+    await wait_until(is_retrying, what="the retry", timeout_seconds=60)
+    return await client.task(handle.id)
+
+
+@in_module_loop
+@each_kind
+async def test_a_retry_replaces_the_backoff_and_uses_an_attempt(client, handler):
+    options = {"backoff": NEVER, "max_attempts": 2, "tenant": "acme", "key": "k"}
+
+    handle = await client.submit(handler.using(**options), 1, {"after": 0})
+
+    assert await handle.result(timeout=60) == [2, 2, 2, True, "acme", "k"]
+
+
+@in_module_loop
+@each_kind
+async def test_a_retry_in_the_last_attempt_fails_the_task_with_its_cause(client, handler):
+    handle = await client.submit(handler.using(max_attempts=1), 1, {"after": 0})
+
+    with pytest.raises(TaskFailed):
+        await handle.result(timeout=60)
+
+    task = await client.task(handle.id)
+    assert task["error"] == "Retry: ConnectionError: 429"
+    assert 'raise ConnectionError("429")' in task["exceptions"][0]["traceback"]
+
+
+@in_module_loop
+@each_kind
+async def test_a_retry_that_does_not_count_is_no_failure(client, handler, caplog):
+    choice = {"after": 0, "counts": False}
+
+    handle = await client.submit(handler.using(backoff=NEVER, max_attempts=2), 3, choice)
+
+    assert await handle.result(timeout=60) == [1, 4, 2, False, None, None]
+    assert (await client.task(handle.id))["exceptions"] == []
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+
+
+@in_module_loop
+@each_kind
+async def test_a_retry_pauses_the_limit_of_its_tenant(client, handler):
+    tenant = handler.function.__name__
+    choice = {"after": 600, "counts": False, "pause": "crm"}
+
+    handle = await client.submit(handler.using(limits=[crm], tenant=tenant), 1, choice)
+
+    task = await retrying(client, handle)
+    assert task["waiting_detail"].endswith("later: ConnectionError: 429")
+    assert (await client.limit("crm"))["paused_tenants"][tenant] == task["retry_at"]
+
+
+@in_module_loop
+@pytest.mark.parametrize("limits", [{}, {"missing": 1}], ids=["not its own", "unknown"])
+async def test_a_limit_that_cannot_be_paused_leaves_the_rest_of_the_retry(client, limits, caplog):
+    choice = {"after": 0, "counts": False, "pause": "missing"}
+
+    handle = await client.submit(on_loop.using(limits=limits, backoff=NEVER), 1, choice)
+
+    assert (await handle.result(timeout=60))[:2] == [1, 2]
+    assert "is retried without a pause" in caplog.text
+
+
+@in_module_loop
+async def test_under_older_rules_the_cluster_chooses_the_delay(tmp_path, caplog):
+    async with served(tmp_path, newest_version=3) as old:
+        snoozed = await old.submit(on_loop.using(max_attempts=1), 1, {"counts": False})
+        failed = await old.submit(on_loop.using(backoff=NEVER), 1, {"after": 0})
+
+        assert (await retrying(old, failed))["attempts"] == 1
+        assert (await snoozed.result(timeout=60))[:2] == [1, 2]
+    assert "quorate cluster upgrade" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("after", "seconds"),
+    [(1.5, 1.5), (timedelta(minutes=2), 120), (-3, 0), (datetime(2000, 1, 1, tzinfo=UTC), 0)],
+)
+def test_the_delay_is_in_seconds_and_never_negative(after, seconds):
+    assert Retry(after=after).choice == {"retry_after": seconds}
+
+
+def test_a_time_gives_the_seconds_until_then():
+    assert 80_000 < Retry(after=datetime.now(UTC) + timedelta(days=1)).after <= 86_400
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"reason": 30}, "give a delay as after="),
+        ({"after": "30"}, "after of Retry must be a number of seconds.*not '30'"),
+        ({"after": True}, "not True"),
+        ({"after": float("nan")}, "not nan"),
+        ({"after": 1_800_000_000}, "at most 315,360,000 seconds from now, not 1800000000"),
+        ({"after": datetime.fromisoformat("2030-01-31T12:00")}, "has no time zone"),
+        ({"counts": 0}, "counts of Retry must be True or False"),
+        ({"pause": True}, "pause of Retry must be a Limit or its name"),
+        ({"pause": "no name"}, "no name"),
+    ],
+)
+def test_a_wrong_argument_is_named(arguments, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        Retry(**arguments)
+
+
+def test_the_longest_delay_is_that_of_the_cluster():
+    assert retry.SECONDS_MAX == task_options.SECONDS_MAX
+
+
+def test_a_retry_takes_a_limit_and_can_be_pickled():
+    copy = pickle.loads(pickle.dumps(Retry("busy", after=5, counts=False, pause=crm)))  # noqa: S301 - The test's own data.
+
+    assert (str(copy), copy.choice) == ("busy", {"retry_after": 5, "counts": False, "pause": "crm"})
+
+
+def test_a_retry_without_a_reason_has_an_error_too():
+    assert [failure(each).error for each in (Retry(), Retry("busy"))] == ["Retry", "Retry: busy"]
+
+
+def test_raise_if_cancelled_raises_what_an_async_handler_gets():
+    context = Context()
+    context.raise_if_cancelled()
+    context.cancelled.set()
+
+    with pytest.raises(asyncio.CancelledError):
+        context.raise_if_cancelled()
+
+
+def test_progress_that_looks_like_a_checkpoint_is_not_taken_for_one():
+    written = Progress(shown={"checkpoint": 3}).written()
+
+    assert (written["progress"], Progress.read(written).checkpoint) == ({"checkpoint": 3}, None)
