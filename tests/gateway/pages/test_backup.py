@@ -15,6 +15,7 @@ from aiohttp import web
 
 from quorate.cluster.errors import NoQuorum, StorageError
 from quorate.cluster.snapshots.restore import read_backup
+from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.client import backup
 from quorate.gateway.client.client import Client
@@ -51,6 +52,14 @@ async def test_the_client_saves_what_was_acknowledged(url: str, tmp_path: Path) 
 
     assert size == (tmp_path / "backup").stat().st_size
     assert read_backup(tmp_path / "backup").machine.answer(GetTask(handle.id)) is not None
+
+
+async def test_a_backup_has_the_owners(url: str, tmp_path: Path) -> None:
+    async with Client(url) as client:
+        await client.call("set_limit", {"name": "crm", "concurrency": 1, "owners": ["shop"]})
+        await client.backup(tmp_path / "backup")
+
+    assert read_backup(tmp_path / "backup").machine.answer(GetLimit("crm")).owners == ("shop",)
 
 
 async def test_head_writes_no_backup(http: aiohttp.ClientSession) -> None:
