@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack, overloa
 
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.calls import Pages, Queues
+from quorate.gateway.client.connection import Answer
 from quorate.gateway.client.defaults import ClientOptions, ClientSettings
 from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
@@ -114,9 +115,12 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
                 `idempotency_key`, you can submit it again without creating a second task.
             TypeError, ValueError, OverflowError: the data cannot be serialized.
         """
-        outgoing = one_task(submission_of(task, *args, **kwargs))
-        with self._middleware(outgoing):
-            return await self._send_one(outgoing)
+        submission = submission_of(task, *args, **kwargs)
+        outgoing, callers = one_task(submission), self._callers.current()
+        with entered(callers.middleware, outgoing):
+            caller = callers.of_running_loop()
+            answer = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+        return self._handle_of(answer, submission)
 
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
         """Submit up to 1,000 tasks atomically. The handles have the same order as *submissions*.
@@ -150,12 +154,15 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
 
     async def _send_one(self, outgoing: Outgoing) -> Handle[Any]:
         answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+        return self._handle_of(answer, outgoing.submissions[0])
+
+    def _handle_of(self, answer: Answer, submission: Submission[R]) -> Handle[R]:
         return Handle(
             self,
             answer.value["task_id"],
             is_duplicate="duplicate" in answer.value,
             known_index=answer.index,
-            returns=outgoing.submissions[0].returns,
+            returns=submission.returns,
         )
 
     async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:

@@ -22,7 +22,6 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
-from quorate.gateway.client.client import Client
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.relays import flush_relays, stop_relays
@@ -30,6 +29,7 @@ from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.timestamps import Duration, in_seconds
 from quorate.gateway.server.listener import serve
 from quorate.node.testing.clock import Clock
+from quorate.node.testing.declared import create_queues, create_schedules
 from quorate.node.testing.history import History, SubmittedTask
 from quorate.node.testing.idleness import Idleness
 from quorate.node.testing.memory_host import MemoryHost
@@ -120,7 +120,7 @@ class MemoryCluster:
         work = self._work(handlers, settings, resources=chosen, middleware=around)
         self._workers.append(self._workers_portal.run(work))
         self._names.append(settings.name)
-        self._unscheduled += [each for each in handlers if each.schedules]
+        self._unscheduled += handlers
 
     def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
         """Return all tasks of *handler* so far, oldest first. It need not be served."""
@@ -166,7 +166,8 @@ class MemoryCluster:
         if not isinstance(duration, int | float) or not 0 <= duration < math.inf:
             raise ValueError(f"seconds must be a number or timedelta from 0 up, not {seconds!r}")
         on_node = self._node_portal.run
-        on_node(self._begin_schedules())
+        handlers, self._unscheduled = self._unscheduled, []
+        on_node(create_schedules(self.url, handlers))
         self._settle(on_node(self._begin_waiting(IDLE_SECONDS)), skips_long_runs=True)
         until_ms = on_node(self._clock.tick()) + math.ceil(duration * 1000)
         while on_node(self._clock.skip_towards(until_ms)):
@@ -194,9 +195,10 @@ class MemoryCluster:
     # These run on the background threads.
 
     async def _work(
-        self, handlers: Iterable[Handler[..., Any]], settings: WorkerSettings, **around: Any
+        self, handlers: Sequence[Handler[..., Any]], settings: WorkerSettings, **around: Any
     ) -> tuple[TaskWorker, asyncio.Task[None]]:
         raised.set(self._history.raised)
+        await create_queues(self.url, handlers)
         worker = TaskWorker(handlers, settings, **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
@@ -229,18 +231,6 @@ class MemoryCluster:
         if due_ms is not None:
             await self._clock.skip_towards(due_ms)
         return due_ms is not None
-
-    async def _begin_schedules(self) -> None:
-        """Create the schedules of the served handlers, except for those that the test has made."""
-        handlers, self._unscheduled = self._unscheduled, []
-        if not handlers:
-            return
-        async with Client(self.url) as client:
-            known = {each["name"] for each in await client.schedules()}
-            for handler in handlers:
-                for name, arguments, options in handler.schedules:
-                    if name not in known:
-                        await client.put_schedule(name, handler.submission(**arguments), **options)
 
 
 @asynccontextmanager

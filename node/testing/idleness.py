@@ -34,6 +34,7 @@ class Idleness:
         self._clock = clock
         self._history = history
         self._names = names
+        self._idle_index = 0  # The applied index when the workers were last found idle.
 
     async def wait(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until there is no work, and return `History.changes`.
@@ -42,11 +43,12 @@ class Idleness:
             RuntimeError: a task has run `RUNS_MAX` times.
             TimeoutError: there is still work at the loop time *until*.
         """
-        is_confirmed = False
+        is_confirmed = self._machine.applied_index == self._idle_index
         while True:
             self._check_runs()
             work = self._work(skips_long_runs=skips_long_runs)
             if work is None and is_confirmed and not self._clock.is_anything_due:
+                self._idle_index = self._machine.applied_index
                 return self._history.changes
             if asyncio.get_running_loop().time() >= until:
                 raise TimeoutError(f"the cluster did not become idle: {work or 'tasks go on'}")

@@ -1,0 +1,31 @@
+"""Creates the queues and schedules of served handlers, as `quorate apply` would.
+
+What the test has already made under the same name stays as it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.declarations import Queue
+from quorate.node.worker.tasks import Handler
+
+
+async def create_queues(url: str, handlers: Iterable[Handler[..., Any]]) -> None:
+    """Give the queues that the *handlers* declare their settings."""
+    named = (handler.options.get("queue") for handler in handlers)
+    async with Client(url) as client:
+        for queue in [each for each in named if isinstance(each, Queue)]:
+            if Queue(queue.name).matches((await client.queue(queue.name))["settings"]):
+                await client.set_queue(queue.name, **queue.settings)
+
+
+async def create_schedules(url: str, handlers: Iterable[Handler[..., Any]]) -> None:
+    """Create the schedules of the *handlers*."""
+    async with Client(url) as client:
+        for handler in handlers:
+            for name, arguments, options in handler.schedules:
+                if all(each["name"] != name for each in await client.schedules()):
+                    await client.put_schedule(name, handler.submission(**arguments), **options)
