@@ -23,7 +23,8 @@ from quorate.gateway.wire.ids import random_bits
 if TYPE_CHECKING:
     from quorate.gateway.client.client import Client
 
-ROUND_SECONDS = 0.01  # The pause after a round. The commits within it are submitted together.
+POLL_SECONDS = 0.005  # How often a relay looks whether open transactions have ended.
+ROUND_SECONDS = 0.025  # The pause after a submission. The commits within it are submitted together.
 ROUNDS_PER_DELETION = 20
 LINGER_SECONDS = 0.02  # If no row is added for this long, the delivered rows are deleted at once.
 IDLE_SECONDS = 2.0  # If no row is added for this long, the thread ends and frees its connection.
@@ -152,8 +153,7 @@ class Relay:
     def _follow(self) -> None:
         while self._wait_for_rows(IDLE_SECONDS, or_end=True):
             for _ in range(ROUNDS_PER_DELETION):
-                self._round()
-                self._stopped.wait(ROUND_SECONDS)
+                self._stopped.wait(ROUND_SECONDS if self._round() else POLL_SECONDS)
                 if not self._wait_for_rows(LINGER_SECONDS):
                     break
             self._attempt(self._courier.delete_delivered)
@@ -167,7 +167,8 @@ class Relay:
                 self._changed.notify_all()
             return has_rows
 
-    def _round(self) -> None:
+    def _round(self) -> bool:
+        """Deliver the rows of the transactions that have ended. Returns whether there were any."""
         with self._changed:
             self._rounds_begun += 1
             ended = [row_id for row_id, is_open in self._expected.items() if not is_open()]
@@ -178,6 +179,7 @@ class Relay:
         with self._changed:
             self._rounds_ended += 1
             self._changed.notify_all()
+        return bool(ended)
 
     # The rows of all processes.
 

@@ -62,9 +62,10 @@ class Outbox:
 
         Without *client*, tasks go to the cluster of the process's default client.
         """
-        self._engine: sa.Engine = getattr(engine, "sync_engine", engine)  # type: ignore[assignment]
-        if not isinstance(self._engine, sa.Engine):
+        sync_engine: object = getattr(engine, "sync_engine", engine)
+        if not isinstance(sync_engine, sa.Engine):
             raise TypeError(f"an outbox needs an Engine or an AsyncEngine, not {engine!r}")
+        self._engine = sync_engine
         self.table = table_in(metadata, table_name)
         self._client = (
             client._original if isinstance(client, BlockingClient) else client or Client()

@@ -7,7 +7,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from datetime import timedelta
 
 import pytest
@@ -17,7 +16,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from sqlalchemy.schema import CreateTable
 
-from quorate import BlockingClient, Client, Submission, configure, task
+from quorate import BlockingClient, Client, Context, Submission, configure, task
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.outbox_rows import new_row
 from quorate.gateway.client.relays import stop_relays
@@ -25,6 +24,7 @@ from quorate.gateway.wire.ids import new_id
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.sqlalchemy import Outbox
 from tests.tokens import write_tokens
+from tests.waiting import until
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
@@ -79,13 +79,6 @@ def rows_in(outbox, engine):
 
 def orders(client):
     return sorted(each["data"] for each in client.tasks())
-
-
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def test_a_committed_task_is_submitted_and_its_row_deleted(outbox, engine, client):
@@ -327,6 +320,33 @@ def test_rows_wait_for_a_token_that_may_submit(sqlite, tmp_path, caplog, first):
         finally:
             stop_relays()
             configure()
+
+
+def test_the_fixture_runs_the_tasks_of_an_engine_in_memory(sqlite, quorate_cluster):
+    outbox = Outbox(sa.create_engine(sqlite), sa.MetaData())
+    of_test = sa.create_engine("sqlite://", poolclass=sa.StaticPool)
+    outbox.table.create(of_test)
+
+    commit(outbox, of_test, confirm.submission(7))
+
+    assert [each.arguments for each in quorate_cluster.submitted(confirm)] == [{"order": 7}]
+    of_test.dispose()
+
+
+def test_the_fixture_runs_the_tasks_that_handlers_add(outbox, engine, quorate_cluster):
+    done = []
+
+    @task("count")
+    def count(_context: Context, left: int) -> None:
+        done.append(left)
+        if left:
+            commit(outbox, engine, count.submission(left - 1))
+
+    quorate_cluster.serve(count)
+    commit(outbox, engine, count.submission(2))
+    quorate_cluster.run_until_idle()
+
+    assert done == [2, 1, 0]
 
 
 FORKING = """
