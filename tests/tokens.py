@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.gateway.access.roles import Role
 from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 
@@ -12,3 +14,9 @@ def write_tokens(path):
     entries = (token_of(role, digest_of(token), [role], ()) for role, token in tokens.items())
     path.write_text("\n\n".join(map(described, entries)) + "\n")
     return tokens
+
+
+# Runs a test on an open cluster, and on one that needs tokens. The fixture `tokens` must obey it.
+with_least_rights = pytest.mark.parametrize(
+    "tokens", [False, True], ids=["open", "least rights"], indirect=True
+)

@@ -44,6 +44,11 @@ def uuid7(unix_ms: int, random: int) -> str:
     return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
 
+def unix_ms_of(uuid: str) -> int | None:
+    """The time in a canonical UUIDv7, or None for a UUID of another version."""
+    return int(uuid[:8] + uuid[9:13], 16) if uuid[14] == "7" else None
+
+
 def normalized(text: str) -> str | None:
     """*text* in lower case if it is a UUID of any version in its canonical form, else None."""
     lowered = text.lower()

@@ -34,7 +34,10 @@ _CALLERS = frozenset(
         "calling", "executor", "handler_process", "middleware", "open_resources", "process_pool",
         "tasks",
     )
-) | {"contextlib", "quorate.django.handlers", "quorate.gateway.client.middleware"}  # fmt: skip
+) | {
+    "contextlib", "quorate.django.handlers", "quorate.django.runs",
+    "quorate.gateway.client.middleware",
+}  # fmt: skip
 
 _repr = Repr()
 _repr.maxstring = _repr.maxother = ATTRIBUTE_CHARACTERS_MAX

@@ -1,11 +1,12 @@
 """Runs the background tasks of Django projects on a Quorate cluster.
 
 Django defines the interface `django.tasks`. This package is a backend for that interface. It is
-also a Django app, which adds the command that runs the worker. The rest of Quorate does not import
+also a Django app, which adds commands and the outbox's table. The rest of Quorate does not import
 this package.
 """
 
 from quorate.django.backend import QuorateBackend
+from quorate.django.decorators import options, schedule
 from quorate.django.task import QuorateTask
 
-__all__ = ["QuorateBackend", "QuorateTask"]
+__all__ = ["QuorateBackend", "QuorateTask", "options", "schedule"]

@@ -1,4 +1,4 @@
-"""The Django app, which adds the command `quorate_worker` to `manage.py`."""
+"""The Django app, which adds commands to `manage.py`, and the table of the outbox."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from django.apps import AppConfig
 
 
 class QuorateConfig(AppConfig):
-    """The app `quorate.django`. It has no models."""
+    """The app `quorate.django`."""
 
     name = "quorate.django"
     label = "quorate"

@@ -6,11 +6,12 @@ Django creates a backend for each thread. All of them share one client.
 from __future__ import annotations
 
 import inspect
-import os
+import sys
 from collections.abc import Iterable, Mapping
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from django.apps import apps
 from django.core import checks
 from django.utils.module_loading import import_string
 
@@ -24,15 +25,35 @@ from quorate.django.interface import (
     normalize_json,
     task_enqueued,
 )
-from quorate.django.results import UNREAD, Runs, as_submitted, only_run, result_of, runs_from
+from quorate.django.results import (
+    UNREAD,
+    Runs,
+    Stored,
+    as_submitted,
+    in_outbox,
+    only_run,
+    result_of,
+    runs_from,
+)
 from quorate.django.task import BACKEND_OPTIONS, QuorateTask, mistakes_in, options_of, submission_of
-from quorate.gateway.client.blocking import BlockingClient
-from quorate.gateway.client.errors import TaskUnknown
+from quorate.gateway.client.before_submit import prepared
+from quorate.gateway.client.blocking import BlockingClient, keep_open_at_exit
+from quorate.gateway.client.defaults import default_settings
+from quorate.gateway.client.errors import Forbidden, TaskUnknown
+from quorate.gateway.client.submissions import Submission
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.resources.task_options import SECONDS_MAX
 
-DEFAULT_URL = "http://127.0.0.1:5000"
+if TYPE_CHECKING:
+    from quorate.django.outbox import Outbox
+
 PATIENCE_SECONDS = 10.0  # Well below the 30-second request timeout of servers such as gunicorn.
+
+_UNEVALUATED: dict[str, Any] = {}  # An annotation may use a name that only type checkers import.
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _UNEVALUATED["annotation_format"] = Format.FORWARDREF
 
 
 class QuorateBackend(BaseTaskBackend):
@@ -47,12 +68,23 @@ class QuorateBackend(BaseTaskBackend):
     @property
     def urls(self) -> Any:
         """The nodes' URLs, as they are configured: a list or a comma-separated string."""
-        return self.options.get("url") or os.environ.get("QUORATE_URL") or DEFAULT_URL
+        return self.options.get("url") or default_settings().urls
 
     @property
     def client(self) -> BlockingClient:
         """The client that all threads share."""
-        return _client(parse_urls(self.urls), self.options.get("patience", PATIENCE_SECONDS))
+        get = self.options.get
+        urls = parse_urls(self.urls) if get("url") else None
+        return _client(urls, get("patience", PATIENCE_SECONDS), get("token"))
+
+    @property
+    def outbox(self) -> Outbox | None:
+        """The outbox, if the option of this name is set."""
+        if not self.options.get("outbox"):
+            return None
+        from quorate.django.outbox import Outbox  # noqa: PLC0415 - It imports a model.
+
+        return Outbox(self.alias, self.client)
 
     def validate_task(self, task: Task[..., Any]) -> None:
         """Check the options of *task*, when it is defined and when it is enqueued.
@@ -62,17 +94,20 @@ class QuorateBackend(BaseTaskBackend):
         """
         super().validate_task(task)
         mistakes = mistakes_in(options_of(task, {}))
+        if getattr(task, "process", False) and inspect.iscoroutinefunction(task.func):
+            mistakes.append("process=True needs a plain function, not an async one")
         if mistakes:
             raise InvalidTask(f"{task.module_path}: {', '.join(mistakes)}")
 
     def enqueue(
         self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
     ) -> TaskResult[Any]:
-        """Submit the task at once, without waiting for an open database transaction to commit.
+        """Submit the task at once, and return when a majority of the nodes has stored it.
 
-        Returns when a majority of the nodes has stored the task.
+        With the outbox, store it in the current transaction instead, without asking the cluster.
 
         Raises:
+            InvalidTask: an option is invalid, or the outbox does not take the task.
             TypeError, ValueError: the arguments do not match the function, or are not JSON.
             NotCommitted: no node could accept the task, so it was not submitted.
             OutcomeUnknown: the task may have been submitted.
@@ -81,7 +116,9 @@ class QuorateBackend(BaseTaskBackend):
         data = normalize_json({"args": args, "kwargs": kwargs})
         check_arguments(task, data["args"], data["kwargs"])
         submission = submission_of(task, data, self.options)
-        stored = {**UNREAD, "data": data, **self.client.call("submit", submission.body())}
+        if (outbox := self.outbox) is not None:
+            return self._add(outbox, task, submission)
+        stored = {**UNREAD, "data": data, **self.client.call("submit", prepared(submission).body())}
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -93,10 +130,20 @@ class QuorateBackend(BaseTaskBackend):
             TaskResultDoesNotExist: the task is unknown or was removed, or this project defines no
                 task function for its type.
         """
-        return self.read(result_id)
+        outbox = self.outbox
+        try:
+            return self.read(result_id)
+        except TaskResultDoesNotExist:
+            if outbox is None:
+                raise
+        row = outbox.find(result_id)
+        if row is None:  # The task may have moved to the cluster in the meantime.
+            return self.read(result_id)
+        stored = in_outbox(row.id, Submission.from_json(row.submission), row.refusal)
+        return result_of(stored, as_submitted(_task_of(stored), stored, self.alias), Runs([], None))
 
     def read(self, result_id: str, task: Task[..., Any] | None = None) -> TaskResult[Any]:
-        """Read a task, as `get_result` does.
+        """Read a task from the cluster, as `get_result` does.
 
         If *task* is None, it is imported from the stored task's type, which is an import path.
         """
@@ -110,7 +157,7 @@ class QuorateBackend(BaseTaskBackend):
 
     def check(self, **_kwargs: Any) -> list[checks.CheckMessage]:
         """Check the settings, without a connection to the cluster."""
-        known = {"url", "patience", *BACKEND_OPTIONS}
+        known = {"url", "token", "patience", "outbox", *BACKEND_OPTIONS}
         mistakes = [
             f"{name} is not an option; the options are: {', '.join(sorted(known))}"
             for name in self.options.keys() - known
@@ -121,6 +168,11 @@ class QuorateBackend(BaseTaskBackend):
         patience = self.options.get("patience", PATIENCE_SECONDS)
         if not isinstance(patience, int | float) or not 0 <= patience <= SECONDS_MAX:
             mistakes.append(f"patience must be 0 to {SECONDS_MAX} seconds, not {patience!r}")
+        outbox = self.options.get("outbox", False)
+        if not isinstance(outbox, bool):
+            mistakes.append(f"outbox must be True or False, not {outbox!r}")
+        elif outbox and not apps.is_installed("quorate.django"):
+            mistakes.append("outbox needs 'quorate.django' in INSTALLED_APPS")
         try:
             parse_urls(self.urls)
         except ConfigurationError as error:
@@ -130,8 +182,24 @@ class QuorateBackend(BaseTaskBackend):
         place = f"TASKS[{self.alias!r}]"
         return [checks.Error(f"{place}: {each}", id="quorate.E001") for each in sorted(mistakes)]
 
-    def _runs(self, stored: Mapping[str, Any]) -> Runs:
-        return only_run(stored) or runs_from(self.client.task_events(stored["id"]), stored)
+    def _add(
+        self, outbox: Outbox, task: Task[..., Any], submission: Submission[Any]
+    ) -> TaskResult[Any]:
+        try:
+            task_id = outbox.add(submission)
+        except ValueError as error:
+            raise InvalidTask(str(error)) from None
+        result = result_of(in_outbox(task_id, submission), task, Runs([], None))
+        outbox.on_commit(lambda: task_enqueued.send_robust(type(self), task_result=result))
+        return result
+
+    def _runs(self, stored: Stored) -> Runs:
+        if runs := only_run(stored):
+            return runs
+        try:
+            return runs_from(self.client.task_events(stored["id"]), stored)
+        except Forbidden:  # The role `submit` may read a task, but not its events.
+            return runs_from((), stored)
 
 
 def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]) -> None:
@@ -142,7 +210,7 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
     """
     # Use the outermost signature, because a decorator may take other arguments than the function
     # that it wraps.
-    signature = inspect.signature(task.func, follow_wrapped=False)
+    signature = inspect.signature(task.func, follow_wrapped=False, **_UNEVALUATED)
     context = (None,) if task.takes_context else ()
     try:
         signature.bind(*context, *args, **kwargs)
@@ -151,8 +219,12 @@ def check_arguments(task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[s
 
 
 @cache
-def _client(urls: tuple[str, ...], patience_seconds: float) -> BlockingClient:
-    return BlockingClient(urls, patience_seconds=patience_seconds)
+def _client(
+    urls: tuple[str, ...] | None, patience_seconds: float, token: str | None
+) -> BlockingClient:
+    client = BlockingClient(urls, patience_seconds=patience_seconds, token=token)
+    keep_open_at_exit(client)  # An outbox submits its last tasks then.
+    return client
 
 
 def _task_of(stored: Mapping[str, Any]) -> Task[..., Any]:

@@ -2,39 +2,50 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
-import traceback
+from collections.abc import Iterator
 from inspect import iscoroutinefunction
-from types import TracebackType
 from typing import Any
 
-from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django.apps import apps
 from django.conf import settings
+from django.core.cache import caches, close_caches
 from django.db import connections
 from django.urls import get_resolver
-from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from quorate.cluster.errors import QuorateError
-from quorate.django.backend import QuorateBackend, check_arguments
-from quorate.django.interface import (
-    Task,
-    TaskContext,
-    TaskError,
-    TaskResult,
-    TaskResultStatus,
-    normalize_json,
-    task_finished,
-    task_started,
-)
-from quorate.django.results import change
+from quorate.django.backend import QuorateBackend
+from quorate.django.interface import Task
+from quorate.django.runs import Run
 from quorate.django.task import options_of
-from quorate.node.worker.context import Context, GiveUp, NotStarted
+from quorate.node.worker.context import Context
+from quorate.node.worker.middleware import middleware
 from quorate.node.worker.tasks import Handler
 
+PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.
 
-def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
-    """Return a Quorate handler for each Django task in the project, for use with *backend*.
+
+@middleware
+def own_connections(_context: Context) -> Iterator[None]:
+    """Give each run its own connections, and close them afterwards, as Django does for a request.
+
+    A run inherits the context variables of the worker, and Django keeps its caches in them.
+    """
+    for alias in caches:
+        # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
+        caches[alias] = None
+        del caches[alias]
+    try:
+        yield
+    finally:
+        close_caches()
+        if asyncio._get_running_loop() is None:  # An async task uses databases on another thread.
+            connections.close_all()
+
+
+def project_tasks() -> list[Task[..., Any]]:
+    """Return each Django task in the project.
 
     This function imports the URLconf and the module `tasks` of each installed app. Then it looks
     for tasks in all imported modules.
@@ -51,115 +62,36 @@ def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
             is_original = value.module_path == f"{module.__name__}.{name}"
             if is_original or value.module_path not in found:
                 found[value.module_path] = value
-    return [handler_of(task, backend) for task in found.values()]
+    return list(found.values())
+
+
+def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
+    """Return a Quorate handler for each Django task in the project, for use with *backend*."""
+    return [handler_of(task, backend) for task in project_tasks()]
+
+
+def project_modules() -> list[str]:
+    """Return the names of the modules that define tasks, and of each app's module `tasks`."""
+    names = [task.func.__module__ for task in project_tasks()]
+    names += (f"{app.name}.tasks" for app in apps.get_app_configs())
+    return sorted(sys.modules.keys() & names)
 
 
 def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., Any]:
     """Return the handler of *task*. Async tasks run on the worker's loop, others on threads."""
 
     def run(context: Context, args: Any = None, kwargs: Any = None) -> Any:
-        _check_version(task, args or [], kwargs or {})
-        return _run(task, backend, context)
+        return Run(task, backend, context, args or [], kwargs or {}).call()
 
     async def run_async(context: Context, args: Any = None, kwargs: Any = None) -> Any:
-        _check_version(task, args or [], kwargs or {})
-        try:
-            return await _run_async(task, backend, context)
-        except Exception as error:
-            # Remove the frames that were added while the exception passed between threads.
-            error.__traceback__ = _frames_of_task(error)
-            raise
+        return await Run(task, backend, context, args or [], kwargs or {}).call_async()
 
     function = run_async if iscoroutinefunction(task.func) else run
-    return Handler(task.module_path, function, options_of(task, backend.options))
-
-
-def _check_version(task: Task[..., Any], args: list[Any], kwargs: dict[str, Any]) -> None:
-    """Check that the task's function accepts these arguments.
-
-    It may not, if a newer version of the application submitted the task.
-
-    Raises:
-        NotStarted: the function does not take them. Another worker may have the right version.
-    """
-    try:
-        check_arguments(task, args, kwargs)
-    except TypeError as error:
-        raise NotStarted(str(error)) from None
-
-
-def _run(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any:
-    try:
-        result = _begin(task, backend, context)
-        try:
-            return _complete(result, task.func(*_positional(result), **result.kwargs))
-        except (Exception, SystemExit) as error:
-            _fail(result, error)
-            raise
-    finally:
-        connections.close_all()  # Database connections are per thread, and this thread is ending.
-
-
-async def _run_async(task: Task[..., Any], backend: QuorateBackend, context: Context) -> Any:
-    # Give this task's database calls their own thread, as Django does for an async request.
-    async with ThreadSensitiveContext():
-        try:
-            result = await sync_to_async(_begin)(task, backend, context)
-            try:
-                value = await task.func(*_positional(result), **result.kwargs)
-                return await sync_to_async(_complete)(result, value)
-            except Exception as error:
-                await sync_to_async(_fail)(result, error)
-                raise
-        finally:
-            await sync_to_async(connections.close_all)()
-
-
-def _begin(task: Task[..., Any], backend: QuorateBackend, context: Context) -> TaskResult[Any]:
-    """Fetch the task's `TaskResult` from the cluster, and send the signal `task_started`."""
-    try:
-        result = backend.read(context.task_id, task)
-    except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
-        raise NotStarted(str(error)) from None
-    task_started.send_robust(type(backend), task_result=result)
-    return result
-
-
-def _positional(result: TaskResult[Any]) -> list[Any]:
-    context = [TaskContext(task_result=result)] if result.task.takes_context else []
-    return [*context, *result.args]
-
-
-def _complete(result: TaskResult[Any], value: Any) -> Any:
-    """Put the returned *value* into the result, and return it in its JSON form."""
-    try:
-        normalized = normalize_json(value)
-    except (TypeError, ValueError) as error:
-        raise GiveUp(f"the result is not JSON: {error}") from error
-    _finish(result, TaskResultStatus.SUCCESSFUL, _return_value=normalized)
-    return normalized
-
-
-def _fail(result: TaskResult[Any], error: BaseException) -> None:
-    kind = type(error)
-    failure = TaskError(
-        exception_class_path=f"{kind.__module__}.{kind.__qualname__}",
-        traceback="".join(traceback.format_exception(kind, error, _frames_of_task(error))),
-    )
-    _finish(result, TaskResultStatus.FAILED, errors=[*result.errors, failure])
-
-
-def _finish(result: TaskResult[Any], status: Any, **values: Any) -> None:
-    change(result, status=status, finished_at=timezone.now(), **values)
-    sender = type(result.task.get_backend())
-    task_finished.send_robust(sender, task_result=result)
-
-
-def _frames_of_task(error: BaseException) -> TracebackType | None:
-    """The part of the traceback that begins with the task's function."""
-    frames = frame = error.__traceback__
-    while frame is not None:
-        if frame.tb_frame.f_globals["__name__"] == __name__:
-            frames = frame.tb_next
-        frame = frame.tb_next
-    return frames
+    in_process = getattr(task, "process", False)
+    if in_process:  # A process imports a handler by these names, and splits the second at dots.
+        function.__module__ = PROCESSES
+        function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
+    options = options_of(task, backend.options)
+    handler: Handler[..., Any] = Handler(task.module_path, function, options, in_process=in_process)
+    handler.schedules = getattr(task, "schedules", ())
+    return handler

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime, timedelta
-from typing import Any, NamedTuple
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.conf import settings
 from django.utils import timezone
 
 from quorate.django.interface import Task, TaskError, TaskResult, TaskResultStatus
 from quorate.django.task import PRIORITY_ENTRY
+from quorate.gateway.client.submissions import Submission
+from quorate.gateway.schema.timestamps import of_caller
+from quorate.gateway.wire.ids import unix_ms_of
+
+if TYPE_CHECKING:
+    from quorate.node.worker.context import Context
 
 Stored = Mapping[str, Any]  # A task, as `GET /tasks/{id}` returns it.
 
@@ -23,7 +29,10 @@ _FINISHED: Mapping[str, Any] = {
 # Tasks with any other status are READY.
 _STATUSES: Mapping[str, Any] = {**_FINISHED, "processing": TaskResultStatus.RUNNING}
 # The exception class to report to Django for a task that was cancelled or has expired.
-_ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired"}
+ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired"}
+OTHER_ERROR = "quorate.TaskFailed"  # For other failures without an exception, such as a timeout.
+# An exception with this attribute stands for the exception of that import path.
+STANDS_FOR = "django_exception_class_path"
 # Completes the response to a submission if it has only an id and a status. That happens if it
 # repeats a task that was removed, or if the node could not read the task in time.
 UNREAD: Stored = {
@@ -60,16 +69,51 @@ def only_run(stored: Stored) -> Runs | None:
 def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
     """Build `Runs` from a task's events.
 
-    If the `leased` event of an attempt is no longer stored, that attempt gets an empty worker id.
+    If the `leased` event of an earlier attempt is missing, that attempt gets an empty worker id.
     """
     leased = {event["attempt"]: event for event in events if event["kind"] == "leased"}
     count = count_runs(stored)
     worker_ids = [leased[n]["worker_id"] if n in leased else "" for n in range(1, count + 1)]
+    if worker_ids and not worker_ids[-1]:
+        worker_ids[-1] = stored["worker_id"] or ""
     created_at, started_at = as_date(stored["created_at"]), as_date(stored["started_at"])
     if created_at is not None and started_at is not None and count in leased:
         passed_ms = leased[count]["time"] - min(event["time"] for event in leased.values())
         started_at = max(created_at, started_at - timedelta(milliseconds=passed_ms))
     return Runs(worker_ids, started_at)
+
+
+def in_outbox(task_id: str, submission: Submission[Any], refusal: str | None = None) -> Stored:
+    """Describe a task that the cluster does not have yet, as the cluster would."""
+    options = submission.options
+    return {
+        **UNREAD,
+        "id": task_id,
+        "type": submission.type,
+        "data": submission.data,
+        "queue": options["queue"],
+        "meta": options.get("meta", {}),
+        "run_at": of_caller(options["run_at"]) if "run_at" in options else None,
+        "created_at": _time_of(task_id),
+        "status": "pending" if refusal is None else "failed",
+        "error": refusal,
+    }
+
+
+def from_lease(context: Context, data: Mapping[str, Any]) -> Stored:
+    """Describe a running task with what its worker knows, which is nothing of earlier attempts."""
+    return {
+        **UNREAD,
+        "id": context.task_id,
+        "data": data,
+        "queue": context.queue,
+        "meta": context.meta,
+        "run_at": None,
+        "created_at": _time_of(context.task_id),
+        "started_at": datetime.now(UTC).isoformat(),
+        "status": "processing",
+        "attempts": context.attempt - 1,
+    }
 
 
 def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[..., Any]:
@@ -122,20 +166,27 @@ def _errors(stored: Stored) -> list[TaskError]:
     """The exceptions of failed attempts, plus the final error if it was not an exception."""
     raised = stored["exceptions"]
     errors = [
-        TaskError(exception_class_path=_path(each["type"]), traceback=each["traceback"] or "")
+        TaskError(exception_class_path=_path(each), traceback=each["traceback"] or "")
         for each in raised
     ]
     status, reason = stored["status"], stored["error"] or ""
     is_shown = bool(raised) and raised[-1]["lease_token"] == stored["lease_token"]
     has_failed = status in {"retrying", "failed"} and stored.get("waiting_for") != "snooze"
-    if status in _ERRORS or (has_failed and not is_shown):
-        path = _ERRORS.get(status, "quorate.TaskFailed")
+    if status in ERRORS or (has_failed and not is_shown):
+        path = ERRORS.get(status, OTHER_ERROR)
         errors.append(TaskError(exception_class_path=path, traceback=reason))
     return errors
 
 
-def _path(exception_type: str | None) -> str:
+def _time_of(task_id: str) -> str | None:
+    """When the id was made, which is when Django enqueued the task."""
+    unix_ms = unix_ms_of(task_id)
+    return None if unix_ms is None else datetime.fromtimestamp(unix_ms / 1_000, UTC).isoformat()
+
+
+def _path(raised: Mapping[str, Any]) -> str:
     """Return an exception's import path, restoring the `builtins.` prefix if it was omitted."""
+    exception_type: str | None = raised["attributes"].get(STANDS_FOR, raised["type"])
     if exception_type is None:  # The worker reported no exception type.
-        return "quorate.TaskFailed"
+        return OTHER_ERROR
     return exception_type if "." in exception_type else f"builtins.{exception_type}"

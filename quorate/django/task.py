@@ -11,6 +11,7 @@ from django.utils import timezone
 
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 from quorate.django.interface import Task
+from quorate.gateway.client.declarations import LimitUnits
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Backoff,
@@ -42,13 +43,16 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     retention: Duration | None = None
     requires: Sequence[str] | None = field(default=None, hash=False)
     meta: Mapping[str, str] | None = field(default=None, hash=False)
-    limits: Mapping[str, int] | None = field(default=None, hash=False)
+    limits: LimitUnits | None = field(default=None, hash=False)
     idempotency_key: str | None = None
     key: str | None = None
     key_on_failure: Literal["continue", "hold"] | None = None
     tenant: str | None = None
     unique: Literal["waiting", "unfinished"] | Duration | None = None
     unique_key: str | None = None
+    # These two belong to the task's definition, where the worker and `quorate_apply` read them.
+    process: bool = False
+    schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
 
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with the given options changed, which may be Django's or Quorate's."""

@@ -16,9 +16,11 @@ from django.db import connections
 from django.test import override_settings
 
 from quorate import BlockingClient
+from quorate.django import QuorateBackend
 from quorate.django.handlers import project_handlers
-from quorate.django.interface import task_backends
+from quorate.gateway.client.relays import stop_relays
 from quorate.node.testing.cluster import MemoryCluster
+from tests.tokens import write_tokens
 
 PROJECT = Path(__file__).parent
 
@@ -43,18 +45,42 @@ def database(tmp_path: Path) -> Iterator[str]:
 
 
 @pytest.fixture
-def shop(quorate_cluster: MemoryCluster, database: str) -> Iterator[MemoryCluster]:
-    """A cluster to which the project submits its tasks. It has no worker yet."""
-    assert Path(database).exists()
-    options = {"url": quorate_cluster.url, "backoff": {"initial": 0.01}}
-    with override_settings(TASKS={"default": {**settings.TASKS["default"], "OPTIONS": options}}):
-        yield quorate_cluster
+def tokens(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, str]:
+    """The token of each role, or none. `with_least_rights` runs a test in both ways."""
+    return write_tokens(tmp_path / "tokens.toml") if getattr(request, "param", False) else {}
 
 
 @pytest.fixture
-def work(shop: MemoryCluster) -> Callable[..., None]:
-    """Starts a worker for the project's tasks."""
-    return lambda **settings: shop.serve(*project_handlers(task_backends["default"]), **settings)
+def shop(
+    database: str, tokens: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[MemoryCluster]:
+    """A cluster to which the project submits its tasks. It has no worker yet.
+
+    If it needs tokens, the project has the role `submit`, and the test's own clients have all.
+    """
+    assert Path(database).exists()
+    monkeypatch.setenv("QUORATE_TOKEN", tokens.get("admin", ""))
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml" if tokens else None) as cluster:
+        options = {"url": cluster.url, "backoff": {"initial": 0.01}, "token": tokens.get("submit")}
+        configured = {"default": {**settings.TASKS["default"], "OPTIONS": options}}
+        with override_settings(TASKS=configured):
+            yield cluster
+            stop_relays()
+
+
+@pytest.fixture
+def work(shop: MemoryCluster, tokens: dict[str, str]) -> Callable[..., None]:
+    """Starts a worker for the project's tasks. If it needs a token, it has the role `work`."""
+
+    def start(**worker: Any) -> None:
+        configured = settings.TASKS["default"]
+        options = {**configured["OPTIONS"], "token": tokens.get("work")}
+        backend = QuorateBackend("default", {**configured, "OPTIONS": options})
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("QUORATE_TOKEN", tokens.get("work", ""))
+            shop.serve(*project_handlers(backend), **worker)
+
+    return start
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import runpy
 import socket
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from datetime import datetime, timedelta
 from inspect import get_annotations
 from typing import Any, get_type_hints
 
+import django
 import pytest
 from django.conf import settings
 from django.core.management import call_command
@@ -19,6 +21,7 @@ from django.utils import timezone
 from shop import tasks
 
 from quorate import BlockingClient, NotCommitted
+from quorate.django import interface, options, schedule
 from quorate.django.interface import (
     BaseTaskBackend,
     InvalidTask,
@@ -32,9 +35,9 @@ from quorate.gateway.client.submissions import SubmitOptions
 from quorate.node.testing.cluster import MemoryCluster
 
 
-def tasks_setting(**options: Any) -> dict[str, Any]:
+def tasks_setting(**given: Any) -> dict[str, Any]:
     """The project's `TASKS` with these options."""
-    return {"default": {**settings.TASKS["default"], "OPTIONS": options}}
+    return {"default": {**settings.TASKS["default"], "OPTIONS": given}}
 
 
 def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
@@ -63,6 +66,19 @@ def test_a_worker_learns_that_the_arguments_were_checked(shop: MemoryCluster) ->
     assert lease["argument"] == "*"
 
 
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
+def test_an_annotation_may_name_what_is_not_imported(shop):
+    module = {"__name__": __name__}
+    # Unlike this file, the function must not be compiled with `from __future__ import annotations`.
+    code = compile("def ship(order: Order) -> Parcel: ...", "ship.py", "exec", dont_inherit=True)
+    exec(code, module)  # noqa: S102 - The code is constant.
+
+    result = QuorateTask(func=module["ship"]).enqueue(7)
+
+    with BlockingClient(shop.url) as client:
+        assert client.task(result.id)["data"]["args"] == [7]
+
+
 def test_an_option_out_of_its_limits_is_refused() -> None:
     with pytest.raises(
         InvalidTask, match="pack: max_attempts must be an integer from 1 to 1000, not 0"
@@ -71,12 +87,12 @@ def test_an_option_out_of_its_limits_is_refused() -> None:
 
 
 def test_a_task_is_enqueued_with_flow_control(shop):
-    options = {"key": "a", "key_on_failure": "hold", "tenant": "acme", "limits": {"db": 2}}
+    given = {"key": "a", "key_on_failure": "hold", "tenant": "acme", "limits": {"db": 2}}
 
-    result = tasks.pack.using(**options, unique=timedelta(minutes=1)).enqueue("tea")
+    result = tasks.pack.using(**given, unique=timedelta(minutes=1)).enqueue("tea")
 
     with BlockingClient(shop.url) as client:
-        assert client.task(result.id).items() >= (options | {"unique": 60}).items()
+        assert client.task(result.id).items() >= (given | {"unique": 60}).items()
 
 
 @pytest.mark.usefixtures("shop")
@@ -109,6 +125,8 @@ def test_a_definition_may_have_an_option_whose_key_comes_later():
 def test_the_task_class_has_each_option_with_the_type_that_the_client_declares():
     declared = get_type_hints(SubmitOptions)
     added = get_annotations(QuorateTask, eval_str=True)
+
+    del added["process"], added["schedules"]
 
     assert added == {name: declared[name] | None for name in OPTIONS}
 
@@ -189,6 +207,43 @@ def test_tasks_run_at_once_on_the_backend_of_django_for_tests() -> None:
     assert (result.status, tasks.packed) == ("SUCCESSFUL", ["tea"])
 
 
+def test_the_decorators_work_with_the_backend_of_django_for_tests():
+    module = BaseTaskBackend.__module__.replace("base", "immediate")
+
+    with override_settings(TASKS={"default": {"BACKEND": f"{module}.ImmediateBackend"}}):
+        task = schedule(every=60)(options(timeout=5)(tasks.task(tasks.weigh.func)))
+
+        assert (task.timeout, len(task.schedules), task.enqueue().status) == (5, 1, "SUCCESSFUL")
+
+
+def test_mistakes_in_the_decorators_are_refused():
+    with pytest.raises(TypeError, match="time_out is not an option; the options are: backoff"):
+        options(time_out=5)
+    with pytest.raises(TypeError, match="write @options above @task"):
+        options(timeout=5)(tasks.pack.func)
+    with pytest.raises(InvalidTask, match="count_orders: process=True needs a plain function"):
+        options(process=True)(tasks.count_orders)
+    with pytest.raises(TypeError, match="pack: missing a required argument: 'item'"):
+        schedule(every=60)(tasks.pack)
+
+
+def test_a_project_without_a_url_uses_the_default_cluster(quorate_cluster):
+    with override_settings(TASKS=tasks_setting()):
+        result = tasks.pack.enqueue("tea")
+
+    with BlockingClient(quorate_cluster.url) as client:
+        assert client.task(result.id)["type"] == "shop.tasks.pack"
+
+
+@pytest.mark.skipif(django.VERSION >= (6, 0), reason="Django has the interface itself")
+def test_django_tasks_may_rename_its_exception(monkeypatch):
+    exceptions = sys.modules[InvalidTask.__module__]
+    monkeypatch.delattr(exceptions, "InvalidTaskError", raising=False)
+    monkeypatch.setattr(exceptions, "InvalidTask", InvalidTask, raising=False)
+
+    assert runpy.run_path(interface.__file__)["InvalidTask"] is InvalidTask
+
+
 def test_priorities_keep_their_order() -> None:
     converted = [as_quorate_priority(priority) for priority in range(-100, 101)]
 
@@ -198,7 +253,7 @@ def test_priorities_keep_their_order() -> None:
 
 
 def test_the_settings_are_checked() -> None:
-    setting = tasks_setting(url="http://:x", patience="long", timeout=-1, patients=3)
+    setting = tasks_setting(url="http://:x", patience="long", timeout=-1, patients=3, outbox="yes")
     setting["default"]["QUEUES"] = ["default", "my reports"]
 
     with override_settings(TASKS=setting), pytest.raises(SystemCheckError) as caught:
@@ -206,6 +261,7 @@ def test_the_settings_are_checked() -> None:
 
     _, *found = str(caught.value).split("TASKS['default']: ")
     assert [line.partition(" must")[0].partition(" is not")[0] for line in found] == [
+        "outbox",
         "patience",
         "patients",
         "queue",

@@ -7,16 +7,20 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from asgiref.sync import sync_to_async
+from django.db import connections
 from django.test import AsyncClient, Client
 from django.utils import timezone
 from shop import tasks
 from shop.models import Order
 
+import quorate
 from quorate import BlockingClient, TaskFailed
 from quorate.django.interface import TaskResultStatus, task_backends
 from quorate.node.testing.cluster import MemoryCluster
+from tests.tokens import with_least_rights
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, with_least_rights]
 
 Finish = Callable[[Any], Any]
 Work = Callable[..., None]
@@ -57,9 +61,10 @@ async def test_async_views_enqueue_a_task_and_show_its_result(
     begun = (await client.get("/reports/")).json()["result"]
     waiting = (await client.get(f"/reports/{begun}/")).json()
     work()
-    with BlockingClient(shop.url) as blocking:
-        blocking.handle(begun).ended(timeout=10)
+    async with quorate.Client(shop.url) as own:
+        await own.handle(begun).ended(timeout=60)
     done = (await client.get(f"/reports/{begun}/")).json()
+    await sync_to_async(connections.close_all)()  # Later tests have another database.
 
     assert waiting == {"status": "READY", "orders": None}
     assert done == {"status": "SUCCESSFUL", "orders": 1}
@@ -105,7 +110,7 @@ def test_a_result_tells_when_and_where_the_task_ran(work: Work, finish: Finish) 
 def test_a_failed_task_has_its_exception(work: Work, finish: Finish) -> None:
     work()
 
-    result = finish(tasks.reorder.enqueue("tea"))
+    result = finish(tasks.reorder.using(max_attempts=1).enqueue("tea"))
 
     (error,) = result.errors
     assert (result.status, result.is_finished) == (TaskResultStatus.FAILED, True)
@@ -117,14 +122,18 @@ def test_a_failed_task_has_its_exception(work: Work, finish: Finish) -> None:
         result.return_value  # noqa: B018 - Reading it raises.
 
 
-def test_a_failed_attempt_is_repeated(work: Work, finish: Finish) -> None:
+def test_a_failed_attempt_is_repeated(work: Work, finish: Finish, tokens: dict[str, str]) -> None:
     work()
 
     result = finish(tasks.deliver.enqueue("tea"))
 
-    assert result.return_value == [2, result.id, ["shop.tasks.OutOfStock"]]
     assert (result.attempts, len(result.errors)) == (2, 1)
-    assert result.enqueued_at <= result.started_at < result.last_attempted_at
+    assert result.worker_ids[-1]
+    if tokens:  # Neither role may read what has happened in earlier attempts.
+        assert result.return_value == [2, result.id, []]
+    else:
+        assert result.return_value == [2, result.id, ["shop.tasks.OutOfStock"]]
+        assert result.enqueued_at <= result.started_at < result.last_attempted_at
 
 
 def test_a_task_can_ask_for_no_further_attempt(work: Work, finish: Finish) -> None:

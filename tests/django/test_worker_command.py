@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+from django.conf import settings
+from django.core.management import call_command
+from django.db import connection, transaction
+from django.test import override_settings
 from shop import tasks
 from shop.models import Order
 
 from quorate import BlockingClient
+from quorate.django.models import OutboxRow
 from quorate.node.testing.cluster import MemoryCluster
+from tests.tokens import with_least_rights
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -24,12 +33,14 @@ TIMEOUT_SECONDS = 60
 
 
 @pytest.fixture
-def environment(shop: MemoryCluster, database: str) -> dict[str, str]:
+def environment(shop: MemoryCluster, database: str, tokens: dict[str, str]) -> dict[str, str]:
     """The variables for the project's settings, without the caller's own settings of workers."""
     others = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
-    return {**others, "SHOP_CLUSTER": shop.url, "SHOP_DATABASE": database}
+    own = {"SHOP_CLUSTER": shop.url, "SHOP_DATABASE": database}
+    return {**others, **own, "QUORATE_TOKEN": tokens.get("work", "")}
 
 
+@with_least_rights
 def test_it_runs_tasks_until_sigterm(
     shop: MemoryCluster, environment: dict[str, str], finish: Callable[[Any], Any]
 ) -> None:
@@ -53,6 +64,80 @@ def test_it_runs_tasks_until_sigterm(
     assert confirmed.worker_ids == [worker["id"]]
     assert process.returncode == 0, log
     assert "deregistered" in log
+
+
+@contextmanager
+def running(environment, *arguments, manage=MANAGE, **options):
+    """Run a worker until the block ends. It must then end well."""
+    with subprocess.Popen([*manage, *arguments], env=environment, **options) as process:
+        try:
+            yield process
+            process.send_signal(signal.SIGTERM)
+            assert process.wait(TIMEOUT_SECONDS) == 0
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize("arguments", [[], ["--no-processes"]], ids=["process", "thread"])
+def test_a_scheduled_task_runs_in_a_process_with_the_projects_middleware(
+    shop, environment, finish, arguments, capsys
+):
+    Order.objects.create(item="tea")
+    call_command("quorate_apply")
+
+    with BlockingClient(shop.url) as client, running(environment, *arguments) as process:
+        task_id = client.run_schedule("shop.tasks.print_orders")["id"]
+        value = finish(tasks.print_orders.get_result(task_id)).return_value
+        limit = client.limit("printers")
+
+    assert (value.pop("pid") == process.pid) == bool(arguments)
+    assert value == {"title": "nightly", "orders": 1, "type": "shop.tasks.print_orders"}
+    assert limit["concurrency"] == 2
+    assert capsys.readouterr().out.count("created") == 2
+
+
+def test_without_a_list_of_queues_it_serves_any_queue(environment, finish):
+    any_queue = {"default": {**settings.TASKS["default"], "QUEUES": []}}
+
+    with override_settings(TASKS=any_queue), running(environment | {"SHOP_QUEUES": ""}):
+        results = [
+            finish(tasks.pack.using(queue_name=name).enqueue("tea"))
+            for name in ("north", "south", "north", "default")
+        ]
+
+    assert [result.status for result in results] == ["SUCCESSFUL"] * 4
+
+
+def test_it_submits_what_a_crash_left_in_the_outbox(shop, environment, finish):
+    with_outbox = {
+        "default": {**settings.TASKS["default"], "OPTIONS": {"url": shop.url, "outbox": True}}
+    }
+
+    with override_settings(TASKS=with_outbox):
+        with transaction.atomic():
+            result = tasks.pack.enqueue("tea")
+            connection.run_on_commit.clear()  # As if the process died right after the commit.
+        with running(environment | {"SHOP_OUTBOX": "yes"}):
+            until(lambda: not OutboxRow.objects.exists())
+
+            assert finish(result).status == "SUCCESSFUL"
+
+
+def test_it_reloads_changed_code(environment, finish, tmp_path):
+    project = shutil.copytree(Path(__file__).parent, tmp_path / "project")
+    source = project / "shop" / "tasks.py"
+    order = Order.objects.create(item="tea")
+    manage = (sys.executable, "manage.py", "quorate_worker")
+
+    def confirm():
+        return finish(tasks.confirm.enqueue(order.pk)).return_value
+
+    with running(environment, "--reload", manage=manage, cwd=project):
+        before = confirm()
+        source.write_text(source.read_text().replace('{"confirmed":', '{"shipped":'))
+
+        assert "confirmed" in before
+        assert until(lambda: confirm().get("shipped")) == "tea"
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ TIME_ZONE = "UTC"  # Django makes it the time zone of the whole process.
 TASKS = {
     "default": {
         "BACKEND": "quorate.django.QuorateBackend",
-        "QUEUES": ["default", "reports"],
-        "OPTIONS": {"url": os.environ.get("SHOP_CLUSTER", "http://127.0.0.1:5000")},
+        "QUEUES": os.environ.get("SHOP_QUEUES", "default reports").split(),
+        "OPTIONS": {"url": os.environ.get("SHOP_CLUSTER"), "outbox": "SHOP_OUTBOX" in os.environ},
     }
 }

@@ -5,12 +5,22 @@ try:
 except ImportError:  # Before Django 6.
     from django_tasks import task
 
-from quorate import GiveUp
+import asyncio
+import contextvars
+import os
+import threading
+
+from django.core.cache import cache
+
+from quorate import Context, GiveUp, Limit, Retry, middleware
+from quorate.django import options, schedule
 from shop.models import Order
 
 # The items that `pack` got, in order. Tests can read this list, because their worker runs in the
 # same process.
 packed = []
+may_return = threading.Event()
+waits = threading.Event()
 
 
 class OutOfStock(Exception):
@@ -48,7 +58,7 @@ async def _order(item):
     raise OutOfStock(item)
 
 
-@task(max_attempts=1)
+@task
 async def reorder(item):
     """Fail in an async task."""
     await _order(item)
@@ -67,3 +77,64 @@ def deliver(context, item):
 def when():
     """Return a value of a type that JSON does not have."""
     return {1, 2}
+
+
+@task
+def weigh():
+    """Return a number that JSON does not have."""
+    return float("nan")
+
+
+@task
+def snooze():
+    """Ask for another run, which uses no attempt."""
+    raise Retry(after=3_600, counts=False)
+
+
+@task
+def linger():
+    """Return only when the test says so."""
+    may_return.wait(60)
+
+
+@task
+async def wait_for_ever():
+    """Wait until the worker cancels the task."""
+    waits.set()
+    await asyncio.Event().wait()
+
+
+@task
+def look_up(key):
+    """Read one key of the cache many times, and return the different answers."""
+    return sorted({str(cache.get(key)) for _ in range(50)})
+
+
+@task
+async def look_up_async(key):
+    """`look_up` as an async task."""
+    return sorted({str(await cache.aget(key)) for _ in range(50)})
+
+
+printers = Limit("printers", concurrency=2)
+_type = contextvars.ContextVar("type", default=None)
+
+
+@middleware
+def remember_type(context: Context):
+    """Show that the worker has found the project's middleware."""
+    _type.set(context.type)
+    yield
+
+
+@schedule("0 3 * * *", arguments={"title": "nightly"})
+@options(process=True, limits=[printers], timeout=600)
+@task
+def print_orders(title):
+    """Return the number of orders, and where this task ran."""
+    return {
+        "title": title,
+        "orders": Order.objects.count(),
+        "pid": os.getpid(),
+        "type": _type.get(),
+    }

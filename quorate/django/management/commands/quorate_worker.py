@@ -4,33 +4,30 @@ from __future__ import annotations
 
 import logging
 from argparse import ArgumentParser
+from dataclasses import replace
 from typing import Any
 
 import click
-from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 
 from quorate.cluster.errors import QuorateError
+from quorate.django.any_queue import FurtherQueues
 from quorate.django.backend import QuorateBackend
-from quorate.django.handlers import project_handlers
-from quorate.django.interface import task_backends
-from quorate.node.commands.worker import serve, settings_of, worker
+from quorate.django.handlers import own_connections, project_handlers, project_modules
+from quorate.django.management.backends import add_backend_option, backend_of
+from quorate.node.commands.worker import reloading_status, serve, settings_of, worker
 from quorate.node.logs import configure_logging
+from quorate.node.worker.handlers import by_type, surroundings_in
 from quorate.node.worker.process_exit import end_process
+from quorate.node.worker.tasks import queues_of
+from quorate.node.worker.worker import WorkerSettings
 
-# The options of `quorate worker` that apply to Django's tasks. The cluster's URL is not among them,
-# because it comes from Django's settings.
-NAMES = (
-    "slots",
-    "lease_ahead",
-    "queues",
-    "tags",
-    "name",
-    "code_version",
-    "drain_seconds",
-    "restart_when_blocked",
-    "log_level",
-)
+# The options of `quorate worker`. The URL comes from the settings, and Django has its own checks.
+OPTIONS = [
+    option
+    for option in worker.params
+    if isinstance(option, click.Option) and option.name not in {"url", "wants_check"}
+]
 QUEUES_HELP = "Queues to serve, comma-separated; by default, the QUEUES of the backend."
 
 
@@ -41,70 +38,57 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the options, with the help texts of `quorate worker`."""
-        parser.add_argument(
-            "--backend",
-            default="default",
-            metavar="ALIAS",
-            help="The backend in TASKS whose tasks the worker runs; by default, `default`.",
-        )
+        add_backend_option(parser)
         context = click.Context(worker)
-        for option in _options():
+        for option in OPTIONS:
             written, text = option.get_help_record(context) or ("", "")
+            takes: dict[str, Any] = {"metavar": written.partition(" ")[2]}
             parser.add_argument(
                 *option.opts,
                 dest=option.name,
-                metavar=written.partition(" ")[2],
                 help=QUEUES_HELP if option.name == "queues" else text.replace("%", "%%"),
+                **({"action": "store_true"} if option.is_flag else takes),
             )
 
     def handle(self, *, backend: str, **given: Any) -> None:
         """Run the worker."""
-        chosen = _backend(backend)
+        chosen = backend_of(backend)
         options = _read(given)
-        log_level = options.pop("log_level")
-        options["url"] = chosen.urls
+        log_level, wants_reload = options.pop("log_level"), options.pop("wants_reload")
         options["queues"] = options["queues"] or ",".join(sorted(chosen.queues)) or None
-        settings = settings_of(**options)
-        if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
-            configure_logging(settings.name, level=log_level)
         try:
-            status = serve(project_handlers(chosen), settings)
+            settings = settings_of(url=chosen.urls, token=chosen.options.get("token"), **options)
+            if not logging.root.handlers:  # The project's `LOGGING` sets no root handler.
+                configure_logging(settings.name, level=log_level)
+            status = reloading_status(project_modules()) if wants_reload else None
+            end_process(_serve(chosen, settings) if status is None else status)
         except QuorateError as error:
             raise CommandError(str(error)) from None
-        end_process(status)
 
 
-def _backend(alias: str) -> QuorateBackend:
-    try:
-        backend = task_backends[alias]
-    except ImproperlyConfigured as error:
-        raise CommandError(f"TASKS[{alias!r}]: {error}") from None
-    if not isinstance(backend, QuorateBackend):
-        found = f"{type(backend).__module__}.{type(backend).__qualname__}"
-        raise CommandError(
-            f"TASKS[{alias!r}] is {found}, not quorate.django.QuorateBackend:"
-            " choose another alias with --backend"
-        )
-    return backend
-
-
-def _options() -> list[click.Option]:
-    return [
-        option
-        for option in worker.params
-        if isinstance(option, click.Option) and option.name in NAMES
-    ]
+def _serve(backend: QuorateBackend, settings: WorkerSettings) -> int:
+    handlers = project_handlers(backend)
+    found = surroundings_in(project_modules())
+    # Ours is the outermost, so that it also closes the connections of the project's middleware.
+    found = found._replace(middleware=[own_connections, *found.middleware])
+    own: list[Any] = [] if backend.outbox is None else [backend.outbox]
+    if settings.queues is None:  # Django then allows any queue.
+        settings = replace(settings, queues=queues_of(by_type(handlers)))
+        own.append(FurtherQueues(handlers, settings, found))
+    return serve(handlers, settings, found._replace(resources=[*found.resources, *own]))
 
 
 def _read(given: dict[str, Any]) -> dict[str, Any]:
     """Parse and validate the options as `quorate worker` does, including environment variables."""
-    arguments = [
-        f"{option.opts[0]}={given[option.name]}"
-        for option in _options()
-        if given.get(option.name) is not None
-    ]
+    arguments = []
+    for option in OPTIONS:
+        value = given.get(str(option.name))
+        if option.is_flag and value:
+            arguments.append(option.opts[0])
+        elif not option.is_flag and value is not None:
+            arguments.append(f"{option.opts[0]}={value}")
     try:
         options = worker.make_context("quorate_worker", arguments).params
     except click.ClickException as error:
         raise CommandError(error.format_message(), returncode=error.exit_code) from None
-    return {name: options[name] for name in NAMES}
+    return {str(option.name): options[str(option.name)] for option in OPTIONS}

@@ -1,0 +1,109 @@
+"""Serves the queues that a project with `"QUEUES": []` names only when it enqueues a task.
+
+A worker names its queues when it registers. So a second worker in the same process serves those
+that appear later, and the first one is not disturbed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from quorate.cluster.errors import QuorateError
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import Forbidden
+from quorate.gateway.resources.task_options import SECONDS_MAX
+from quorate.node.worker.handlers import Surroundings
+from quorate.node.worker.resources import Resource
+from quorate.node.worker.tasks import Handler
+from quorate.node.worker.worker import TaskWorker, WorkerSettings
+
+LOOK_SECONDS = 1.0
+QUEUES_MAX = 64  # A worker cannot register more. The queues that were found first are left.
+CLOSE_SECONDS = 5.0  # How long its tasks may run on after the first worker has ended.
+_TASKS_SEEN = 20  # How many tasks of a queue tell whether the project uses it.
+
+log = logging.getLogger(__name__)
+
+
+class FurtherQueues:
+    """A resource of the first worker. It looks for queues, and runs the second worker."""
+
+    def __init__(
+        self,
+        handlers: Sequence[Handler[..., Any]],
+        settings: WorkerSettings,
+        surroundings: Surroundings,
+    ) -> None:
+        self._handlers = handlers
+        self._types = {handler.name for handler in handlers}
+        self._settings = settings
+        self._surroundings = surroundings
+        self._served = set(settings.queues or ())
+        self._found: list[str] = []
+        self._worker: TaskWorker | None = None
+        self._running: set[asyncio.Task[None]] = set()  # Replaced workers finish their tasks.
+
+    def __quorate_resource__(self) -> Resource[None]:
+        return Resource(self._watching, name="further queues")
+
+    async def _watching(self) -> AsyncIterator[None]:
+        async with asyncio.TaskGroup() as group:
+            watch = group.create_task(self._watch(group))
+            yield
+            watch.cancel()
+            if self._worker is not None and self._running:
+                self._worker.stop()
+                await asyncio.wait(self._running, timeout=CLOSE_SECONDS)
+            for running in self._running:
+                running.cancel()
+
+    async def _watch(self, group: asyncio.TaskGroup) -> None:
+        async with Client(self._settings.urls, token=self._settings.token) as client:
+            while True:
+                try:
+                    if names := await self._unserved(client):
+                        self._serve(names, group)
+                except Forbidden:
+                    log.warning(
+                        "QUEUES is empty, and finding the queues needs the role `read`: this worker"
+                        " serves only %s; name the others in QUEUES or with --queues",
+                        ", ".join(sorted(self._served)),
+                    )
+                    return
+                except QuorateError as error:
+                    log.debug("cannot list the queues: %s", error)
+                await asyncio.sleep(LOOK_SECONDS)
+
+    async def _unserved(self, client: Client) -> list[str]:
+        names = []
+        for queue in await client.queues():
+            name = queue["name"]
+            if queue["depth"]["pending"] and name not in self._served and name not in self._found:
+                page = await client.tasks_page(queue=name, status="pending", limit=_TASKS_SEEN)
+                if any(task["type"] in self._types for task in page["tasks"]):
+                    names.append(name)
+        return names
+
+    def _serve(self, names: list[str], group: asyncio.TaskGroup) -> None:
+        log.info("also serving the queues %s", ", ".join(names))
+        self._found = [*self._found, *names][-QUEUES_MAX:]
+        if self._worker is not None:
+            self._worker.stop()
+        settings = replace(
+            self._settings,
+            name=f"{self._settings.name}-further",
+            queues=self._found,
+            drain_seconds=SECONDS_MAX,
+            restart_when_blocked=None,
+        )
+        around = self._surroundings
+        self._worker = TaskWorker(
+            self._handlers, settings, resources=around.resources, middleware=around.middleware
+        )
+        running = group.create_task(self._worker.run())
+        self._running.add(running)
+        running.add_done_callback(self._running.discard)

@@ -1,0 +1,80 @@
+"""Decorators that add Quorate's options and schedules to a Django task.
+
+They work with every backend, and with Django 6.0, whose `@task` takes no further options.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import fields, replace
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
+
+from quorate.django.backend import check_arguments
+from quorate.django.interface import Task, normalize_json
+from quorate.django.task import OPTIONS, QuorateTask
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.schedules import ScheduleOptions
+
+T = TypeVar("T", bound="Task[..., Any]")
+
+
+def options(*, process: bool | None = None, **given: Any) -> Callable[[T], T]:
+    """Give a task options that only Quorate has, such as `timeout`. Write it above `@task`.
+
+    With *process*, a plain task runs in a process of its own, which is killed at its `timeout`.
+
+    Raises:
+        TypeError: an option is unknown.
+        InvalidTask: a value is invalid.
+    """
+    if unknown := given.keys() - OPTIONS:
+        known = ", ".join(sorted({*OPTIONS, "process"}))
+        raise TypeError(f"{min(unknown)} is not an option; the options are: {known}")
+
+    def decorate(task: T) -> T:
+        return cast("T", _converted(task, "options").using(process=process, **given))
+
+    return decorate
+
+
+def schedule(
+    cron: str | Sequence[str] | None = None,
+    /,
+    *,
+    name: str | None = None,
+    arguments: Mapping[str, Any] | None = None,
+    **timing: Unpack[ScheduleOptions],
+) -> Callable[[T], T]:
+    """`quorate.schedule` for a Django task. `manage.py quorate_apply` creates the schedule.
+
+    Raises:
+        ValueError: the expression or the time zone is invalid.
+        TypeError: an option is missing or unknown, or the task does not accept the arguments.
+    """
+    from quorate.node.worker import schedules, tasks  # noqa: PLC0415 - Few projects need them.
+
+    kwargs = normalize_json(arguments or {})
+    add = schedules.schedule(cron, name=name, arguments={"args": [], "kwargs": kwargs}, **timing)
+
+    def decorate(task: T) -> T:
+        converted = _converted(task, "schedule")
+        check_arguments(task, (), kwargs)
+        handler: tasks.Handler[..., Any] = tasks.Handler(task.module_path, _like_a_run, {})
+        handler.schedules = converted.schedules
+        return cast("T", replace(converted, schedules=add(handler).schedules))
+
+    return decorate
+
+
+def _like_a_run(_context: object, args: Any, kwargs: Any) -> None:
+    """Has the parameters of a Django task's handler."""
+
+
+def _converted(task: object, decorator: str) -> QuorateTask:
+    """Return *task* as a `QuorateTask`. Another backend makes tasks of another class."""
+    if not isinstance(task, Task):
+        raise TypeError(f"{task!r} is not a Django task: write @{decorator} above @task")
+    if isinstance(task, QuorateTask):
+        return task
+    return QuorateTask(**{each.name: getattr(task, each.name) for each in fields(Task)})

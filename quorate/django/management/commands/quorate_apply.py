@@ -1,0 +1,69 @@
+"""`manage.py quorate_apply`: sets the schedules, limits and queues that the project declares."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+
+from quorate.cluster.errors import QuorateError
+from quorate.django.backend import QuorateBackend
+from quorate.django.handlers import handler_of, project_modules, project_tasks
+from quorate.django.management.backends import add_backend_option, backend_of
+from quorate.gateway.client.client import Client
+from quorate.node.applying import ApplyOptions
+from quorate.node.commands.apply import apply_and_print
+
+
+class Command(BaseCommand):
+    """Does for the project's modules with tasks what `quorate apply` does."""
+
+    help = "Create and update the schedules, limits and queues that the project's tasks declare."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        """Add the options of `quorate apply`."""
+        add_backend_option(parser)
+        add = parser.add_argument
+        add("--prune", action="store_true", help="Delete what the project no longer declares.")
+        add("--dry-run", action="store_true", help="Only show what would change.")
+        add(
+            "--application",
+            metavar="NAME",
+            default=os.environ.get("QUORATE_APPLICATION") or None,
+            help="Name of your project; needed if another one has a module of the same name.",
+        )
+        add(
+            "--take-over",
+            action="append",
+            default=[],
+            metavar="OWNER",
+            help="Take over what OWNER owns, such as a module that you have renamed or removed.",
+        )
+
+    def handle(self, *, backend: str, take_over: list[str], **given: Any) -> None:
+        """Apply the declarations, and print the changes."""
+        chosen = backend_of(backend)
+        options = ApplyOptions(
+            prune=given["prune"],
+            dry_run=given["dry_run"],
+            application=given["application"],
+            taken_over=tuple(take_over),
+        )
+        modules = {name: list(vars(sys.modules[name]).values()) for name in project_modules()}
+        for task in project_tasks():
+            modules[task.func.__module__].append(handler_of(task, chosen))
+        try:
+            asyncio.run(_apply(chosen, modules, options))
+        except QuorateError as error:
+            raise CommandError(str(error)) from None
+
+
+async def _apply(
+    backend: QuorateBackend, modules: dict[str, list[Any]], options: ApplyOptions
+) -> None:
+    async with Client(backend.urls, token=backend.options.get("token")) as client:
+        await apply_and_print(client, modules, options)

@@ -1,0 +1,106 @@
+"""The outbox of a backend with `"outbox": True`: stores tasks in the project's transactions.
+
+It imports a model, so only a project that has the app `quorate.django` can import it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from django.db import connections, router, transaction
+
+from quorate.django.models import OutboxRow
+from quorate.gateway.client.blocking import BlockingClient
+from quorate.gateway.client.outbox_rows import Row, new_row
+from quorate.gateway.client.relays import Relay, relay_of
+from quorate.gateway.client.submissions import Submission
+
+if TYPE_CHECKING:
+    from quorate.node.worker.resources import Resource
+
+
+class Outbox:
+    """The rows of one backend, in the database that the project's routers choose for writing."""
+
+    def __init__(self, backend: str, client: BlockingClient) -> None:
+        self._backend = backend
+        self._client = client._original
+        self._database = router.db_for_write(OutboxRow)
+
+    def add(self, submission: Submission[Any]) -> str:
+        """Store a task in the current transaction, and return its id.
+
+        Raises:
+            ValueError: an option is invalid or is `unique`, or the data is too large.
+        """
+        task_id, row = new_row(submission, self._client)
+        OutboxRow.objects.using(self._database).create(backend=self._backend, **row._asdict())
+        self.on_commit(lambda: self._announce(row.id))
+        return task_id
+
+    def on_commit(self, callback: Callable[[], object]) -> None:
+        """Call *callback* after the commit, or at once if the project has turned autocommit off.
+
+        Django then does not know about commits, and the task is submitted by a worker.
+        """
+        connection = connections[self._database]
+        if connection.in_atomic_block or connection.get_autocommit():
+            transaction.on_commit(callback, using=self._database)
+        else:
+            callback()
+
+    def find(self, task_id: str) -> OutboxRow | None:
+        """Return the row of a task, if the current transaction can see one."""
+        rows = OutboxRow.objects.using(self._database).filter(backend=self._backend, id=task_id)
+        found: OutboxRow | None = rows.first()
+        return found
+
+    def __quorate_resource__(self) -> Resource[None]:
+        from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.
+
+        def sweeping() -> Iterator[None]:
+            with self._relay().sweeping():
+                yield
+
+        return Resource(sweeping, name=f"outbox of TASKS[{self._backend!r}]")
+
+    def _announce(self, row_id: str) -> None:
+        relay = self._relay()
+        relay.expect(row_id)
+        if relay.store.is_private:
+            relay.flush()
+
+    def _relay(self) -> Relay:
+        return relay_of(
+            (self._backend, self._database, self._client),
+            lambda: Relay(_ModelStore(self._backend, self._database), self._client),
+        )
+
+
+class _ModelStore:
+    """The `Store` of a relay. Each of its threads gets a connection of its own from Django."""
+
+    def __init__(self, backend: str, database: str) -> None:
+        connection = connections[database]
+        # In Django's test database, a second connection would make the first fail at random.
+        self.is_private = connection.vendor == "sqlite" and connection.is_in_memory_db()
+        self._database = database
+        self._rows = OutboxRow.objects.using(database).filter(backend=backend, refusal=None)
+
+    def waiting(self, *, after: str, limit: int) -> list[str]:
+        rows = self._rows.filter(id__gt=after).order_by("id")
+        return list(rows.values_list("id", flat=True)[:limit])
+
+    def read(self, ids: Sequence[str]) -> list[Row]:
+        return [Row(*each) for each in self._rows.filter(id__in=ids).values_list(*Row._fields)]
+
+    def delete(self, ids: Sequence[str]) -> None:
+        # `delete` would load the rows first, if the project listens to the deletion of any model.
+        self._rows.filter(id__in=ids)._raw_delete(self._database)
+
+    def refuse(self, row_id: str, reason: str) -> None:
+        self._rows.filter(id=row_id).update(refusal=reason)
+
+    def release(self) -> None:
+        connections[self._database].close()

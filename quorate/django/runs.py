@@ -1,0 +1,176 @@
+"""One run of a Django task in a worker: its `TaskResult`, and the signals at its start and end.
+
+The signal at the end says what the cluster will record for this attempt.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+import weakref
+from types import TracebackType
+from typing import Any
+
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django.db import connections
+from django.utils import timezone
+
+from quorate.cluster.errors import QuorateError
+from quorate.django import results
+from quorate.django.backend import QuorateBackend, check_arguments
+from quorate.django.interface import (
+    Task,
+    TaskContext,
+    TaskError,
+    TaskResult,
+    TaskResultStatus,
+    normalize_json,
+    task_finished,
+    task_started,
+)
+from quorate.gateway.client.blocking import BlockingClient
+from quorate.gateway.client.errors import Forbidden
+from quorate.node.worker.context import Context, GiveUp, NotStarted
+from quorate.node.worker.retry import Retry
+from quorate.node.worker.tasks import kept
+
+# The clients whose tokens may not read tasks. The role `work` does not include that.
+_without_reading: weakref.WeakSet[BlockingClient] = weakref.WeakSet()
+
+
+class ResultNotJson(GiveUp):
+    """A task's result cannot be stored. Django is told about the cause, as by its own backends."""
+
+    def __init__(self, cause: Exception) -> None:
+        super().__init__(f"the result is not JSON: {cause}")
+        kind = TypeError if isinstance(cause, TypeError) else ValueError
+        setattr(self, results.STANDS_FOR, _path_of(kind))
+
+
+class Run:
+    """One attempt of a task."""
+
+    def __init__(
+        self,
+        task: Task[..., Any],
+        backend: QuorateBackend,
+        context: Context,
+        args: list[Any],
+        kwargs: dict[str, Any],
+    ) -> None:
+        """Raises `NotStarted` if the function does not take the arguments.
+
+        A newer version of the application may have submitted them, and another worker may have it.
+        """
+        try:
+            check_arguments(task, args, kwargs)
+        except TypeError as error:
+            raise NotStarted(str(error)) from None
+        self._task = task
+        self._backend = backend
+        self._context = context
+        self._args = args
+        self._kwargs = kwargs
+
+    def call(self) -> Any:
+        """Run a plain task, and return its result as JSON."""
+        self._begin()
+        try:
+            return self._complete(self._task.func(*self._positional(), **self._result.kwargs))
+        except BaseException as error:
+            self._fail(error)
+            raise
+
+    async def call_async(self) -> Any:
+        """Run an async task, and return its result as JSON."""
+        try:
+            # Give this task's database calls their own thread, as Django does for an async request.
+            async with ThreadSensitiveContext():
+                try:
+                    return await self._call_async()
+                finally:
+                    await sync_to_async(connections.close_all)()
+        except Exception as error:
+            # Remove the frames that were added while the exception passed between threads.
+            error.__traceback__ = _frames_of_task(error)
+            raise
+
+    async def _call_async(self) -> Any:
+        await sync_to_async(self._begin)()
+        try:
+            value = await self._task.func(*self._positional(), **self._result.kwargs)
+            return await sync_to_async(self._complete)(value)
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
+            await sync_to_async(self._fail)(error)
+            raise
+
+    def _begin(self) -> None:
+        try:
+            self._result = self._read()
+        except QuorateError as error:  # With `NotStarted`, the task does not use up an attempt.
+            raise NotStarted(str(error)) from None
+        task_started.send_robust(type(self._backend), task_result=self._result)
+
+    def _read(self) -> TaskResult[Any]:
+        backend, context = self._backend, self._context
+        if backend.client not in _without_reading:
+            try:
+                return backend.read(context.task_id, self._task)
+            except Forbidden:
+                _without_reading.add(backend.client)
+        stored = results.from_lease(context, {"args": self._args, "kwargs": self._kwargs})
+        task = results.as_submitted(self._task, stored, backend.alias)
+        return results.result_of(stored, task, results.runs_from((), stored))
+
+    def _positional(self) -> list[Any]:
+        context = [TaskContext(task_result=self._result)] if self._task.takes_context else []
+        return [*context, *self._result.args]
+
+    def _complete(self, value: Any) -> Any:
+        try:
+            normalized = kept(normalize_json(value))
+        except (TypeError, ValueError, OverflowError) as error:
+            raise ResultNotJson(error) from error
+        if self._has_lost_task:
+            self._fail(None)
+        else:
+            self._finish(TaskResultStatus.SUCCESSFUL, _return_value=normalized)
+        return normalized
+
+    @property
+    def _has_lost_task(self) -> bool:
+        """Whether the outcome no longer counts. It still does if a cancellation came too late."""
+        return self._context.cancelled.reason not in {None, "cancelled"}
+
+    def _fail(self, error: BaseException | None) -> None:
+        reason = self._context.cancelled.reason
+        if isinstance(error, Retry) and not error.counts and reason is None:  # It is no failure.
+            results.change(self._result, status=TaskResultStatus.READY)
+            task_finished.send_robust(type(self._backend), task_result=self._result)
+            return
+        if error is None or self._has_lost_task or (reason and not isinstance(error, Exception)):
+            path, text = results.ERRORS.get(str(reason), results.OTHER_ERROR), str(reason)
+        else:
+            path = getattr(error, results.STANDS_FOR, _path_of(type(error)))
+            text = "".join(traceback.format_exception(type(error), error, _frames_of_task(error)))
+        failure = TaskError(exception_class_path=path, traceback=text)
+        self._finish(TaskResultStatus.FAILED, errors=[*self._result.errors, failure])
+
+    def _finish(self, status: Any, **values: Any) -> None:
+        if not self._result.is_finished:  # An async task may be cancelled while it sends a signal.
+            results.change(self._result, status=status, finished_at=timezone.now(), **values)
+            task_finished.send_robust(type(self._backend), task_result=self._result)
+
+
+def _path_of(kind: type[BaseException]) -> str:
+    return f"{kind.__module__}.{kind.__qualname__}"
+
+
+def _frames_of_task(error: BaseException) -> TracebackType | None:
+    """The part of the traceback that begins with the task's function."""
+    frames = frame = error.__traceback__
+    while frame is not None:
+        if frame.tb_frame.f_globals.get("__name__") == __name__:
+            frames = frame.tb_next
+        frame = frame.tb_next
+    return frames

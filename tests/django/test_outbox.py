@@ -1,0 +1,167 @@
+"""With `"outbox": True`, a task exists if and only if its transaction commits."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from django.conf import settings
+from django.core.management import call_command
+from django.db import transaction
+from django.test import override_settings
+from shop import tasks
+
+from benchmarks.postgres import postgres, programs
+from quorate import BlockingClient
+from quorate.django.interface import InvalidTask, task_enqueued
+from quorate.django.models import OutboxRow
+from quorate.gateway.client.relays import flush_relays, stop_relays
+from tests.ports import next_port
+from tests.tokens import with_least_rights
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+
+def with_outbox(**changes):
+    configured = settings.TASKS["default"]
+    options = {**configured["OPTIONS"], "outbox": True, **changes}
+    return override_settings(TASKS={"default": {**configured, "OPTIONS": options}})
+
+
+@pytest.fixture
+def client(shop):
+    """Turns the outbox on. The client may see all tasks."""
+    with with_outbox(), BlockingClient(shop.url) as client:
+        yield client
+
+
+def items(client):
+    flush_relays()
+    return sorted(task["data"]["args"][0] for task in client.tasks())
+
+
+@with_least_rights
+def test_only_committed_tasks_are_submitted(client):
+    with transaction.atomic():
+        tasks.pack.enqueue("rolled back")
+        transaction.set_rollback(True)
+    with transaction.atomic():
+        tasks.pack.enqueue("committed")
+        with transaction.atomic():
+            tasks.pack.enqueue("in a savepoint")
+            transaction.set_rollback(True)
+        before = items(client)
+    tasks.pack.enqueue("without a transaction")
+
+    assert (before, items(client)) == ([], ["committed", "without a transaction"])
+    until(lambda: not OutboxRow.objects.exists())
+
+
+@with_least_rights
+@pytest.mark.usefixtures("client")
+def test_a_result_is_ready_while_its_task_is_in_the_outbox(work, finish):
+    task = tasks.pack.using(priority=7, run_after=timedelta(milliseconds=1))
+    signals = []
+
+    def on_enqueued(task_result, **_others):
+        signals.append(task_result.id)
+
+    task_enqueued.connect(on_enqueued)
+    with transaction.atomic():
+        result = task.enqueue("tea")
+        assert (tasks.pack.get_result(result.id), signals) == (result, [])
+    task_enqueued.disconnect(on_enqueued)
+    flush_relays()
+    work()
+
+    assert (result.status, result.args, signals) == ("READY", ["tea"], [result.id])
+    assert finish(result).status == "SUCCESSFUL"
+
+
+@pytest.mark.usefixtures("shop")
+def test_a_cluster_that_is_down_does_not_fail_the_request():
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))  # The port is in use, but nothing listens on it.
+        with with_outbox(url="http://{}:{}".format(*silent.getsockname())):
+            result = tasks.pack.enqueue("tea")
+            stop_relays()
+
+    assert OutboxRow.objects.get(refusal=None).id == result.id
+
+
+def test_a_refused_task_has_failed_with_the_reason(client):
+    task = tasks.pack.using(idempotency_key="box")
+    task.enqueue("tea")
+    flush_relays()
+
+    result = task.enqueue("milk")
+
+    assert items(client) == ["tea"]
+    result.refresh()
+    assert result.status == "FAILED"
+    assert "the idempotency key 'box' stands for another body" in result.errors[0].traceback
+
+
+@pytest.mark.usefixtures("client")
+def test_unique_is_refused():
+    with pytest.raises(InvalidTask, match="the outbox does not take `unique`"):
+        tasks.pack.using(unique="waiting").enqueue("tea")
+
+
+@pytest.mark.usefixtures("database")
+def test_the_migration_makes_the_table_of_the_model(capsys):
+    call_command("makemigrations", "quorate", check=True, dry_run=True)
+
+    assert "No changes detected" in capsys.readouterr().out
+
+
+PROGRAM = """
+import django, json, sys
+from django.conf import settings
+
+settings.DATABASES["default"] = json.loads(sys.argv[1])
+django.setup()
+from django.core.management import call_command
+from django.db import transaction
+from shop import tasks
+
+call_command("migrate", verbosity=0)
+for number in range(6):
+    with transaction.atomic():
+        tasks.pack.enqueue(number)
+        transaction.set_rollback(number % 3 == 0)
+"""
+
+
+@pytest.fixture(params=["postgresql", "memory"])
+def other_database(request):
+    """The settings of a database that is not the one of the other tests."""
+    if request.param == "memory":
+        yield {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+        return
+    if programs() is None:
+        pytest.skip("PostgreSQL is not installed")
+    with postgres(port := next_port()):
+        place = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "NAME": "postgres"}
+        yield {"ENGINE": "django.db.backends.postgresql", **place}
+
+
+def test_a_program_submits_its_tasks_before_it_ends(other_database, shop, client):
+    variables = {"SHOP_CLUSTER": shop.url, "SHOP_OUTBOX": "yes"}
+
+    subprocess.run(
+        [sys.executable, "-c", PROGRAM, json.dumps(other_database)],
+        cwd=Path(__file__).parent,
+        env=os.environ | variables | {"DJANGO_SETTINGS_MODULE": "shop.settings"},
+        timeout=120,
+        check=True,
+    )
+
+    assert items(client) == [1, 2, 4, 5]

@@ -1,0 +1,124 @@
+"""What a task sees and signals while it runs is the same as with Django's own backends."""
+
+from __future__ import annotations
+
+import queue
+import shutil
+import subprocess
+import threading
+
+import pytest
+from django.core.cache import cache
+from django.test import override_settings
+from shop import tasks
+
+from quorate import BlockingClient
+from quorate.django.interface import task_finished
+from tests.ports import next_port
+from tests.tokens import with_least_rights
+from tests.waiting import until
+
+pytestmark = [pytest.mark.integration, with_least_rights]
+
+
+@pytest.fixture
+def memcached():
+    """Make a real memcached the project's cache."""
+    if shutil.which("memcached") is None:
+        pytest.skip("memcached is not installed")
+    port = next_port()
+    command = ["memcached", "-vv", "-u", "nobody", "-l", "127.0.0.1", "-p", str(port)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server:
+        try:
+            assert any("server listening" in line for line in server.stderr)
+            threading.Thread(target=server.stderr.read, daemon=True).start()
+            configured = {
+                "BACKEND": "django.core.cache.backends.memcached.PyMemcacheCache",
+                "LOCATION": f"127.0.0.1:{port}",
+                "OPTIONS": {"timeout": 10},
+            }
+            with override_settings(CACHES={"default": configured}):
+                yield
+                cache.close()
+        finally:
+            server.kill()
+
+
+@pytest.fixture
+def finished():
+    """Gets the status and the exception classes of each `task_finished` signal."""
+    signals = queue.Queue()
+
+    def on_finished(task_result, **_others):
+        signals.put(outcome_of(task_result))
+
+    task_finished.connect(on_finished)
+    yield signals
+    task_finished.disconnect(on_finished)
+
+
+def outcome_of(result):
+    return result.status, [error.exception_class.__name__ for error in result.errors]
+
+
+@pytest.mark.usefixtures("memcached")
+@pytest.mark.parametrize("task", [tasks.look_up, tasks.look_up_async], ids=["plain", "async"])
+def test_tasks_do_not_share_the_connection_of_a_cache(task, work, finish):
+    keys = [f"key{number}" for number in range(4)]
+    # This opens a connection before the worker starts, as Django's system checks do.
+    cache.set_many({key: key for key in keys})
+    results = [task.using(max_attempts=1).enqueue(key) for key in keys]
+
+    work(slots=4)
+
+    assert [outcome_of(finish(each)) for each in results] == [("SUCCESSFUL", [])] * 4
+    assert [each.return_value for each in results] == [[key] for key in keys]
+
+
+@pytest.mark.parametrize(
+    ("task", "raised"), [(tasks.when, "TypeError"), (tasks.weigh, "ValueError")], ids=["set", "NaN"]
+)
+def test_a_result_that_is_not_json_fails_with_its_own_exception(
+    task, raised, work, finish, finished
+):
+    work()
+
+    result = finish(task.enqueue())
+
+    assert (outcome_of(result), result.attempts) == (("FAILED", [raised]), 1)
+    assert finished.get(timeout=60) == outcome_of(result)
+
+
+@pytest.mark.parametrize("task", [tasks.linger, tasks.wait_for_ever], ids=["plain", "async"])
+def test_the_signal_says_that_a_task_has_timed_out(task, work, finish, finished, caplog):
+    tasks.may_return.clear()
+    work()
+
+    result = finish(task.using(timeout=1, max_attempts=1).enqueue())
+    until(lambda: "timed out after" in caplog.text)
+    tasks.may_return.set()
+
+    assert finished.get(timeout=20) == outcome_of(result) == ("FAILED", ["TaskFailed"])
+
+
+def test_the_signal_says_that_a_task_was_cancelled(shop, work, finish, finished):
+    tasks.waits.clear()
+    work()
+    result = tasks.wait_for_ever.enqueue()
+    assert tasks.waits.wait(60)
+
+    with BlockingClient(shop.url) as client:
+        client.cancel(result.id)
+
+    assert finished.get(timeout=20) == outcome_of(finish(result)) == ("FAILED", ["TaskCancelled"])
+
+
+def test_a_retry_that_does_not_count_is_no_failure(shop, work, finished):
+    work()
+
+    result = tasks.snooze.enqueue()
+
+    with BlockingClient(shop.url) as client:
+        until(lambda: client.task(result.id)["status"] == "retrying")
+    result.refresh()
+    assert finished.get(timeout=60) == outcome_of(result) == ("READY", [])
