@@ -27,7 +27,7 @@ from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.resource import StreamHandler
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import Handler, exchange
+from quorate.gateway.server.calls import Handler, exchange, header_of, weight
 from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
@@ -36,6 +36,7 @@ from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.gateway.server.unknown_limits import UnknownLimits
 from quorate.gateway.websocket import connect
 from quorate.gateway.websocket_calls import STOPPING
+from quorate.gateway.wire.encoding import Format
 
 _log = logging.getLogger(__name__)
 
@@ -85,6 +86,8 @@ def create_app(
     for route in ROUTES:
         path = _without_words(route.path)
         handler = _bound(route.handler, route.roles)
+        if route.events is not None:
+            handler = _negotiated(handler, _streamed(route.events, route.roles))
         app.router.add_route(route.method, path, handler)
         if route.method == "GET":
             app.router.add_route("HEAD", path, handler)
@@ -166,6 +169,15 @@ def _streamed(handler: StreamHandler, roles: Roles) -> HttpHandler:
             return _while_closed(request, service)
         with acting_with(service.authenticator.admit(request, roles)):
             return await handler(request, service)
+
+    return answer
+
+
+def _negotiated(answer_once: HttpHandler, stream_events: HttpHandler) -> HttpHandler:
+    async def answer(request: web.Request) -> web.StreamResponse:
+        header = header_of(request)
+        prefers_events = weight(header, EVENT_STREAM) > max(weight(header, each) for each in Format)
+        return await (stream_events if prefers_events else answer_once)(request)
 
     return answer
 

@@ -147,7 +147,7 @@ def transitions(evidence: Evidence) -> Verdict:
     last: dict[str, Event] = {}
     for checked, event in enumerate(evidence.events):
         task_id, status = event.task_id, event.status
-        if task_id is None or status is None or event.kind == "progress":
+        if task_id is None or status is None or event.kind in ("progress", "output"):
             continue
         if event.kind == "removed":
             status_of.pop(task_id, None)  # The id may be used again.
@@ -175,7 +175,7 @@ def conservation(evidence: Evidence) -> Verdict:
         if event.kind == "removed":
             status_of.pop(event.task_id, None)
             submitted -= 1
-        elif event.kind != "progress":
+        elif event.kind not in ("progress", "output"):
             status_of[event.task_id] = event.status
     by_status = Counter(status_of.values())
     if sum(by_status.values()) != submitted:

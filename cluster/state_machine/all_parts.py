@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
+from quorate.cluster.state_machine.output.part import OUTPUT
 from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
@@ -37,4 +38,5 @@ PARTS = Parts(
     SCHEDULER,
     OWNERS,
     PAUSES,
+    OUTPUT,
 )

@@ -107,9 +107,9 @@ Packed = tuple[Any, ...]
 PackedEntry = tuple[int, int, int, str, str | None, int | None, int | None, str | None]
 
 EMPTY: Packed = (0,)
-# These events are not added to timelines. A progress report does not change the task's status, and
+# These events are not added to timelines. Progress and output do not change the task's status, and
 # a removed task no longer has a timeline.
-LEAVE_NO_ENTRY: Final = ("progress", "removed")
+LEAVE_NO_ENTRY: Final = ("progress", "output", "removed")
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
 FIELDS: Final = 8

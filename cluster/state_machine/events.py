@@ -65,5 +65,5 @@ EVENT_KINDS: Final = (
     "schedule_missed", "schedule_skipped",
     "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
     "owners_changed",
-    "cluster_changed",
+    "cluster_changed", "output",
 )  # fmt: skip

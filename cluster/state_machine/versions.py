@@ -53,6 +53,7 @@ Version 4:
 - The state remembers from where the clocks were set back. When they are corrected, schedules do not
   catch up on occurrences that they have handled. A past `run_at` stays a date while the calendar is
   ahead of wall time (`calendar.py`).
+- Runs can emit values and keep their logs with the task (`output/`).
 - After the clocks were set back, schedules restart in the order of their names.
 - A task can name the task whose handler submitted it (`Extras.origin`).
 - A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`), and can

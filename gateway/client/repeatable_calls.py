@@ -11,13 +11,15 @@ from quorate.gateway.schema.retry_safety import RetrySafety
 READS = frozenset({
     "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
-    "schedules", "task", "task_events", "task_path", "tasks", "worker", "workers",
+    "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
+    "watch_task", "worker", "workers",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
+    "emit", "keep_logs",
 }  # fmt: skip
 _IF_NAMED = ("cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "submit")
 _RETRY_SAFETY = {

@@ -146,6 +146,13 @@ class Notifier:
             yield wakeup
 
     @contextmanager
+    def task_changing(self, task_id: str) -> Iterator[Wakeup]:
+        """Yield a `Wakeup` for every event of the task."""
+        wakeup = Wakeup(lambda _event: True)
+        with self._subscribed(self._by_task, task_id, wakeup):
+            yield wakeup
+
+    @contextmanager
     def worker_leasing(self, worker_id: str) -> Iterator[Wakeup]:
         """Yield a `Wakeup` for when the worker gets a lease or its session changes."""
         wakeup = Wakeup(_is_leasing)

@@ -34,7 +34,7 @@ from quorate.gateway.schema.resource import OWN_QUEUES, stream
 from quorate.gateway.server import streams
 from quorate.gateway.server.calls import HttpCall, header_of, weight
 from quorate.gateway.server.service import Service
-from quorate.gateway.server.streams import EVENT_STREAM, RETRY_MS
+from quorate.gateway.server.streams import EVENT_HEADERS, EVENT_STREAM, LAST_SEEN, RETRY_MS
 
 # How many encoded events are cached, so that readers can share the encoding work.
 FRAMES_REMEMBERED_MAX = 4_096
@@ -99,9 +99,6 @@ def position_frame(position: Position, cluster_prefix: str) -> bytes:
     A block without data is not an event, but readers keep its id (HTML standard, §9.2.6).
     """
     return f"id: {positions.written(position, cluster_prefix)}\n\n".encode()
-
-
-LAST_SEEN = "Last-Event-ID"
 
 
 def _read_kinds(value: object) -> frozenset[str]:
@@ -169,12 +166,6 @@ KEEP_ALIVE_SECONDS = 15.0  # Many proxies close connections that are silent for 
 BATCH_MAX = 2_000
 PACE_SECONDS = 0.05  # Pause after each batch, so that more events collect for the next one.
 
-_HEADERS = {
-    "Content-Type": f"{EVENT_STREAM}; charset=utf-8",
-    "Cache-Control": "no-store",
-    "X-Accel-Buffering": "no",  # nginx would buffer 4 KiB before it forwards anything.
-}
-
 
 @stream(
     "/events",
@@ -205,7 +196,7 @@ async def follow(request: web.Request, service: Service) -> web.StreamResponse:
             "use another node",
         )
     with service.readers.reading(await _opened(service, after)) as watch:
-        response = web.StreamResponse(headers=_HEADERS)
+        response = web.StreamResponse(headers=EVENT_HEADERS)
         await response.prepare(request)
         if request.method != "HEAD":
             with suppress(Problem):  # The client learns of a refusal when it reconnects.

@@ -114,9 +114,9 @@ class Proxy:
         with bodies.reading(request) as reader:
             headers = _kept(request.headers, _NOT_PASSED_ON)
             if streams.is_event_source(request):
-                # Remove `Accept: text/event-stream`. Otherwise the node would turn temporary errors
-                # into an empty stream with status 200, and the proxy could not detect them.
-                del headers["Accept"]
+                # Ask for events, but not as an `EventSource` does. The node would turn temporary
+                # errors into an empty stream with status 200, and the proxy could not detect them.
+                headers["Accept"] = f"{streams.EVENT_STREAM}, */*;q=0.1"
             content = await reader.content()
             return await self._answered(
                 request, _Request(request.method, target_of(request), headers, content)

@@ -21,6 +21,7 @@ from quorate.gateway.schema.problems import CONTENT_TYPE, PROBLEM_TYPES
 from quorate.gateway.schema.resource import Route, Stream
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX
+from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.frames import PATH, PROTOCOL
 
@@ -95,6 +96,8 @@ def _problem_codes(route: Route) -> tuple[str, ...]:
 
 def _operation(route: Route) -> dict[str, Any]:
     answered = _answered(route.response, _headers(route))
+    if route.events is not None:
+        answered["content"][EVENT_STREAM] = {"schema": {}}
     operation: dict[str, Any] = {
         "operationId": route.name,
         "summary": route.summary,
@@ -207,7 +210,7 @@ def _headers(route: Route) -> Schema:
     return {**_STATE_HEADERS, **own}
 
 
-def _answered(response: Any, headers: Schema) -> Schema:
+def _answered(response: Any, headers: Schema) -> dict[str, Any]:
     schema = responses.reference_to(response)
     answered: dict[str, Any] = {
         "description": responses.name_of(response),

@@ -70,6 +70,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "offer_superseded": ProblemType(409, "The worker has made a newer offer"),
     "worker_lost": ProblemType(410, "The worker's session has ended"),
     "events_gone": ProblemType(410, "The events after this position are not available"),
+    "output_gone": ProblemType(410, "The values after this cursor are no longer kept"),
     "entries_gone": ProblemType(410, "The log entries are no longer kept"),
     "too_large": ProblemType(413, "Size limit exceeded"),
     "unsupported_media_type": ProblemType(415, "The format of the body is not supported"),

@@ -137,6 +137,7 @@ class Route:
     request_headers: Sequence[Schema] = ()
     response_headers: Schema | None = None
     wrapper: Callable[[Handler], Handler] | None = None
+    events: StreamHandler | None = None  # Answers a client that prefers server-sent events.
 
     def __post_init__(self) -> None:
         hints = get_type_hints(self.function, include_extras=True)
@@ -224,6 +225,7 @@ class Resource:
         query: QueryParser[T] = NO_QUERY,
         statuses: Sequence[int] = (200,),
         problems: Sequence[str] = (),
+        events: StreamHandler | None = None,
     ) -> Callable[[RouteHandler[T]], Route]:
         """Declare a route that only reads, and is therefore safe to retry.
 
@@ -242,6 +244,7 @@ class Resource:
                 query=query,
                 statuses=statuses,
                 problems=problems,
+                events=events,
             )
         )
 

@@ -24,6 +24,7 @@ class Measures:
         self.problems: Counter[str] = Counter()
         self.commit_seconds = Distribution()
         self.lag_seconds = Distribution()
+        self.output_values = self.output_values_dropped = self.output_readers = 0
 
     def request(self, method: str, route: str, status: int, seconds: float) -> None:
         """Record an HTTP response. *route* is a path template, such as `/tasks/{id}`."""

@@ -9,6 +9,12 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 
 EVENT_STREAM = "text/event-stream"
+EVENT_HEADERS = {
+    "Content-Type": f"{EVENT_STREAM}; charset=utf-8",
+    "Cache-Control": "no-store",
+    "X-Accel-Buffering": "no",  # nginx would buffer 4 KiB before it forwards anything.
+}
+LAST_SEEN = "Last-Event-ID"
 RETRY_MS = 1_000  # How long a client waits before it reconnects.
 _TRY_AGAIN = frozenset({429, 502, 503, 504})
 STALLED_SECONDS = 15.0  # A client that reads nothing for this long is disconnected.

@@ -35,6 +35,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -190,6 +191,8 @@ WRITTEN = {
     Submit((), ("a*",)): "93019091a2612a",
     SubmitEach((), ("a*",)): "93269091a2612a",
     SetKeyRetention(1_000): "9227cd03e8",
+    Emit("a", 1, 2, (b"v",)): "962ba161010291c40176a764656661756c74",
+    KeepLogs("a", 1, 2, (b"v",)): "962ca161010291c40176a764656661756c74",
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",
     Fail("a", 1, "broken", started=False): "9707a16101a662726f6b656ec3a764656661756c74c2",
     Fail("a", 1, "broken", exception=b"e"): "9807a16101a662726f6b656ec3a764656661756c74c3c40165",

@@ -40,7 +40,7 @@ Finding = tuple[str, str]  # The violated rule, and a description of the violati
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
-_NO_CHANGE = ("progress", "cancel_requested")
+_NO_CHANGE = ("progress", "output", "cancel_requested")
 
 
 class _Submitted(NamedTuple):

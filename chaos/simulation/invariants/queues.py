@@ -58,7 +58,7 @@ _CHANGED_BY = {
 }
 _STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.
 # These kinds of events do not count as a change to the task.
-_NO_CHANGE = ("ready", "progress", "cancel_requested")
+_NO_CHANGE = ("ready", "progress", "output", "cancel_requested")
 
 
 class _Entry(NamedTuple):

@@ -96,10 +96,23 @@ def is_left_for_details(state: State, size: int) -> bool:
     The limit is lower than for other data, so that many failing tasks do not use up the memory for
     submissions.
     """
+    return size <= left_for_details(state)
+
+
+def left_for_details(state: State) -> int:
+    """By how many bytes optional data may grow. It is negative if there is too much already."""
+    return _left(state, _PARTS_DETAILED)
+
+
+def left_for_output(state: State) -> int:
+    """By how many bytes the output of tasks may grow. It leaves the headroom free."""
+    return _left(state, _PARTS_KEPT)
+
+
+def _left(state: State, parts_unended: int) -> int:
+    most = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
-    return unended + size <= state.memory_bytes_max // _PARTS * _PARTS_DETAILED and is_left(
-        state, size
-    )
+    return min(most // _PARTS * parts_unended - unended, most - state.bytes_used)
 
 
 def next_evicted(state: State) -> Task | None:

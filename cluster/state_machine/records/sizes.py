@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
+from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workers import Worker
 
@@ -55,6 +56,7 @@ LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenan
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
 PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
+STREAM_BYTES: Final = 400  # The record of a task's output or logs, without the values.
 
 # A task with an empty payload and no optional fields.
 _PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES
@@ -143,7 +145,14 @@ def run_bytes(run: Run) -> int:
         size += UNSTARTED_BYTES * len(run.unstarted_by)
     if run.exceptions:
         size += exceptions_bytes(run.exceptions)
+    if run.output is not None or run.logs is not None:
+        size += stream_bytes(run.output) + stream_bytes(run.logs)
     return size if run.error is None else size + text_bytes(run.error)
+
+
+def stream_bytes(stream: Stream | None) -> int:
+    """Size of a task's output or logs."""
+    return 0 if stream is None else STREAM_BYTES + stream.size
 
 
 def exceptions_bytes(exceptions: tuple[RaisedException, ...]) -> int:

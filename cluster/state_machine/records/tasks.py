@@ -12,6 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.cluster.state_machine.model import PENDING, SCHEDULED, RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import Extras, TaskSpec
+from quorate.cluster.state_machine.records.streams import Stream
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
@@ -213,6 +214,9 @@ class Run:
     # How many workers were lost while they ran the task on trial, and other tasks beside it.
     killed_in_company: int = 0
     witness_of: str | None = None  # The task on trial beside which this one lost its last worker.
+    # What the handler has emitted. It is outdated if a newer lease exists: see `output/`.
+    output: Stream | None = None
+    logs: Stream | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
 
@@ -268,6 +272,7 @@ def blank_run() -> Run:
     run.attempts = run.deliveries = run.killed = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = False
+    run.output = run.logs = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()
     return run

@@ -97,6 +97,8 @@ def begin_anew(state: State, task: Task) -> None:
     transitions.set_error(state, run, None)
     state.bytes_used -= sizes.blob_bytes(run.progress) + sizes.ENDED_BYTES
     run.progress = run.progress_content_type = None
+    state.bytes_used -= sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
+    run.output = run.logs = None
     run.worker_id = None
     run.started_at_ms = None
     run.finished_at_ms = None

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
+from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
 from quorate.cluster.state_machine.records.tasks import (
     EntryStamp,
     Run,
@@ -67,7 +68,10 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
             state, tasks, spec=_values_of_spec, extras=values_of_extras, created=attrgetter("plain")
         )
         runs = {at: task.run for at, task in enumerate(tasks) if task.run is not None}
-        yield columns, bytes(runs), _RUNS.columns(state, list(runs.values()))
+        run_columns = _RUNS.columns(
+            state, list(runs.values()), output=values_of_stream, logs=values_of_stream
+        )
+        yield columns, bytes(runs), run_columns
 
 
 def _task_bytes(task: Task) -> int:
@@ -79,6 +83,7 @@ def _task_bytes(task: Task) -> int:
     if run is not None:
         size += payloads.size_of(run.result) + payloads.size_of(run.progress) + len(run.error or "")
         size += sizes.timeline_bytes(run.timeline) + sizes.exceptions_bytes(run.exceptions)
+        size += sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
     return size
 
 
@@ -100,7 +105,10 @@ def _load_tasks(
         status=TaskStatus,
     )
     tasks = list(records)
-    for at, run in zip(started, _RUNS.records(loading, run_columns, len(started)), strict=True):
+    runs = _RUNS.records(
+        loading, run_columns, len(started), output=stream_of_values, logs=stream_of_values
+    )
+    for at, run in zip(started, runs, strict=True):
         run.timeline = event_history.loaded(run.timeline, loading.intern)
         tasks[at].run = run
     loading.namespace_record.listing.extend(tasks)

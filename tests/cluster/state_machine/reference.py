@@ -315,6 +315,25 @@ class Reference(Rules):
             self.hear(self.workers[task.worker_id])
         return Accepted(task.new.id, "processing", is_duplicate)
 
+    def emit(self, command):
+        """How many values are new. `output/test_output.py` has a model of which ones are kept."""
+        if self.version < 4:
+            return Refusal.UPGRADE_PENDING
+        task = self.tasks.get(command.task_id)
+        if task is None:
+            return Refusal.TASK_UNKNOWN
+        if not self.is_open(task, command.lease_token):
+            return Refusal.LEASE_LOST
+        sent = task.sent.setdefault((command.op, command.lease_token), {})
+        last = max(sent, default=-1)
+        new = {n: value for n, value in enumerate(command.values, command.offset) if n > last}
+        sent.update(new)
+        if new and command.op == "emit":
+            self.tell_of(task, "output")
+        return len(new)
+
+    keep_logs = emit
+
     def cancel(self, command):
         task = self.tasks.get(command.task_id)
         if task is None:

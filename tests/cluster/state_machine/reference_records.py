@@ -51,6 +51,8 @@ class KnownTask:
     progress: tuple[bytes | None, str | None] = (None, None)
     result: tuple[bytes | None, str | None] = (None, None)
     error: str | None = None
+    # By the command's op and the lease token: every value that was accepted, with its number.
+    sent: dict[tuple[str, int], dict[int, bytes]] = field(default_factory=dict)
     story: list[str] = field(default_factory=list)  # The kinds of its events.
 
     def forget_losses(self) -> None:
@@ -237,7 +239,7 @@ class Known:
         )
 
     def tell_of(self, task, kind):
-        if kind not in ("progress", "removed"):
+        if kind not in ("progress", "output", "removed"):
             task.story.append(kind)
         self.tell(kind, task.new.id)
 

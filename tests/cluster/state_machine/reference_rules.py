@@ -313,6 +313,7 @@ class Rules(Suspects):
         task.unstarted_by = []
         task.is_to_cancel = False
         task.progress = (None, None)
+        task.sent = {}
         task.worker_id = task.error = task.started_ms = task.finished_ms = None
         if task.spec.policy.ttl_ms is not None:
             task.expires_ms = self.wall_ms + task.spec.policy.ttl_ms

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, Backoff, NewTask, Policy
 from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat, Offer
 from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers, WorkerLeases
@@ -267,6 +268,17 @@ class Clients(RuleBasedStateMachine):
         self.do(make(task_id=task_id, lease_token=token))
 
     @precondition(lambda self: self.leased())
+    @rule(
+        some=SOME,
+        ago=st.sampled_from([0, 0, 0, 1]),
+        offset=st.integers(0, 3),
+        make=st.sampled_from([Emit, KeepLogs]),
+    )
+    def send_values(self, some, ago, offset, make):
+        task_id, token = pick(self.leased(), some)
+        self.do(make(task_id, token - ago, offset, (b"a", b"bc")))
+
+    @precondition(lambda self: self.leased())
     @rule(some=SOME, ago=st.integers(0, 2), make=st.sampled_from([complete_of, fail_of, Release]))
     def repeat_or_come_late(self, some, ago, make):
         task_id, token = pick(self.leased(), some)
@@ -427,6 +439,8 @@ def essence_of(reply):
     if isinstance(reply, Refused):
         assert reply.detail
         return reply.refusal
+    if isinstance(reply, Appended):
+        return reply.added
     return Ticked if isinstance(reply, Ticked) else reply
 
 

@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -143,6 +144,8 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (3, SetTypeOptions((rng.choice(TYPES),), (type_options(rng),))),
         (5, Release(task_id, token)),
         (8, Report(task_id, token, bytes([index % 256]))),
+        (4 * (machine.version >= 4), Emit(task_id, token, index % 3, (b"a", b"bc"))),
+        (2 * (machine.version >= 4), KeepLogs(task_id, token, index % 3, (b"a", b"bc"))),
         (6, Cancel(task_id)),
         (4, Retry(task_id)),
         (2, PauseQueue(rng.choice(QUEUES))),

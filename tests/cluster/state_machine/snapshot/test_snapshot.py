@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.namespaces import Namespace, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.shares import QueueShares, Tenant, Tenants
+from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
@@ -126,6 +127,7 @@ def test_every_field_of_a_task_is_kept():
     run = Run(**{field.name: field.name for field in fields(Run)})
     run.finished_at_ms = 8
     run.exceptions = ((1, 7, b"exception", "v1"),)
+    run.output, run.logs = Stream(7), Stream(6)
     run.timeout = None  # The task is no longer running.
     run.timeline = (9, 1, 1, 0, "leased", "worker_id", 7, 1, "error")
     task = Task(**{field.name: field.name for field in fields(Task)})

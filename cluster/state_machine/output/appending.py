@@ -1,0 +1,119 @@
+"""Appends to the output and the logs of tasks.
+
+A batch is never refused for lack of memory, because the run's outcome waits for it. The oldest
+values are dropped instead.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.output.commands import (
+    LOGS_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    OUTPUT_FROM,
+    Appended,
+    Emit,
+    KeepLogs,
+)
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.streams import Stream
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases
+
+
+def _described(command: Emit | KeepLogs) -> dict[str, Any]:
+    size = sum(map(len, command.values))
+    return {
+        "task_id": command.task_id,
+        "lease_token": command.lease_token,
+        "offset": command.offset,
+        "values": f"{len(command.values)} values, {size} bytes",
+        "namespace": command.namespace,
+    }
+
+
+@handles(
+    Emit,
+    code=43,
+    since=OUTPUT_FROM,
+    traffic=UPKEEP,
+    scope=of_task,
+    describe=_described,
+    is_signed=False,
+)
+def emit(state: State, command: Emit) -> Appended | Refused:
+    """Store the new values, unless a newer lease has superseded the token."""
+    found = _open_run(state, command)
+    if isinstance(found, Refused):
+        return found
+    task, run = found
+
+    if run.output is None or run.output.lease_token != command.lease_token:
+        state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
+        run.output = Stream(command.lease_token)
+    appended = _append(state, run.output, command, OUTPUT_BYTES_MAX, quota.left_for_output(state))
+    if appended.added:
+        state.happened("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
+    return appended
+
+
+@handles(
+    KeepLogs,
+    code=44,
+    since=OUTPUT_FROM,
+    traffic=UPKEEP,
+    scope=of_task,
+    describe=_described,
+    is_signed=False,
+)
+def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
+    """Store the new lines, unless a newer lease has superseded the token."""
+    found = _open_run(state, command)
+    if isinstance(found, Refused):
+        return found
+    _, run = found
+
+    if run.logs is None:
+        state.bytes_used += sizes.STREAM_BYTES
+        run.logs = Stream(command.lease_token)
+    elif run.logs.lease_token != command.lease_token:
+        run.logs.lease_token, run.logs.start = command.lease_token, run.logs.end
+    return _append(state, run.logs, command, LOGS_BYTES_MAX, quota.left_for_details(state))
+
+
+def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
+    """The task and its run, if an outcome with the command's token would be accepted."""
+    if state.machine_version < OUTPUT_FROM:
+        return Refused(
+            Refusal.UPGRADE_PENDING,
+            f"the cluster uses version {state.machine_version} of its rules; "
+            f"output and logs need version {OUTPUT_FROM}",
+        )
+    task = state.task(command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    run, token = task.run, command.lease_token
+    if run is None or not (leases.is_current(task, token) or run.late_token == token):
+        return leases.lost(task, token)
+    return task, run
+
+
+def _append(
+    state: State, stream: Stream, command: Emit | KeepLogs, size_max: int, left: int
+) -> Appended:
+    """Append what is new. The stream may grow by *left* bytes, and up to *size_max*."""
+    size, dropped = stream.size, stream.dropped
+    first = stream.start + command.offset
+    if first > stream.end:
+        stream.skip_to(first)
+    new = command.values[stream.end - first :]
+    stream.extend(new)
+    stream.trim(min(size_max, size + max(0, left)))
+    state.bytes_used += stream.size - size
+    return Appended(len(new), stream.dropped - dropped)

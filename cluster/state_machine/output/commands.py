@@ -1,0 +1,52 @@
+"""The commands that append to a task's output and to its logs, with their limits.
+
+Workers import this module, so it must not import the state.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar, NamedTuple
+
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+
+OUTPUT_FROM = 4  # The first state machine version that has these commands.
+OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
+LOGS_BYTES_MAX = 64 << 10
+BATCH_VALUES_MAX = 1_000
+
+
+class Appended(NamedTuple):
+    """How many values were new, and how many old or new ones the task has lost for lack of room."""
+
+    added: int
+    dropped: int
+
+
+@dataclass(frozen=True, slots=True)
+class Emit(Command[Appended | Refused]):
+    """Append values to the output of a run. The output of earlier runs is discarded.
+
+    *offset* is how many values the run has emitted before these. Values that are stored already are
+    skipped, so a batch may be repeated. Values before *offset* that never came count as dropped.
+    """
+
+    op: ClassVar[str] = "emit"
+    task_id: str
+    lease_token: int
+    offset: int
+    values: tuple[bytes, ...]  # Each is msgpack.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
+class KeepLogs(Command[Appended | Refused]):
+    """Like `Emit`, but for the lines that a run has logged. Those of earlier runs are kept."""
+
+    op: ClassVar[str] = "keep_logs"
+    task_id: str
+    lease_token: int
+    offset: int
+    values: tuple[bytes, ...]
+    namespace: str = DEFAULT_NAMESPACE

@@ -1,0 +1,450 @@
+"""`/tasks/{id}/output`, `/logs` and `/watch`: follow a task while it runs.
+
+Values are stored as msgpack, whatever the format of the request.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict, TypeVar
+
+from aiohttp import web
+from prometheus_client.core import Metric
+
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.results import Answered, Committed, Consistency
+from quorate.cluster.state_machine.output.commands import (
+    BATCH_VALUES_MAX,
+    OUTPUT_BYTES_MAX,
+    OUTPUT_FROM,
+    Appended,
+    Emit,
+    KeepLogs,
+)
+from quorate.cluster.state_machine.output.queries import (
+    BEGINNING,
+    GetLogs,
+    GetOutput,
+    OutputCursor,
+    OutputPage,
+)
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.streams import size_of
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.gateway.access.roles import READ, SUBMIT, WORK
+from quorate.gateway.access.scopes import unknown_task
+from quorate.gateway.resources.attempts import LEASE_TOKEN
+from quorate.gateway.resources.task_responses import TaskResponse, shown_task
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.schema import field_types, metrics, queries, timestamps
+from quorate.gateway.schema.field_types import Check, Invalid
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.problems import FieldError, Problem, invalid
+from quorate.gateway.schema.queries import FRESH, READING, WAIT_SECONDS_MAX, Reading
+from quorate.gateway.schema.resource import OWN_QUEUES, Feature, Resource
+from quorate.gateway.schema.responses import Count, Reply, Status, Time
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import streams
+from quorate.gateway.server.calls import Body, BodyParser, Call, HttpCall
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack, written
+
+A = TypeVar("A")
+
+FEATURE = Feature("output and logs", OUTPUT_FROM)
+resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
+
+# Writing.
+
+OFFSET = Field(
+    "offset",
+    field_types.integer(0, 1 << 53),
+    "How many items this run has sent before. Items that are stored already are skipped, so a "
+    "request can be repeated. Send the next batch only after the response to the previous one.",
+    is_required=True,
+)
+VALUES = Field(
+    "values",
+    field_types.list_of(field_types.anything, items_min=1, items_max=BATCH_VALUES_MAX),
+    "Any values; together 1 MiB at most.",
+    is_required=True,
+)
+EMISSION = Shape("Emission", LEASE_TOKEN, OFFSET, VALUES)
+
+_NAME = field_types.text(characters_max=255, characters_min=0)
+_LINE_FIELDS: tuple[Field[Any], ...] = (
+    Field("time", field_types.instant, "When the line was logged.", is_required=True),
+    Field("attempt", field_types.integer(0, 1 << 53), "The lease's `attempt`.", is_required=True),
+    Field("level", _NAME, "Such as `warning`.", default="info"),
+    Field("logger", _NAME, "The name of the logger.", default=""),
+    Field("message", field_types.string, "The text, with any traceback.", is_required=True),
+)
+LINES = Field(
+    "lines",
+    field_types.list_of(
+        Shape("Line", *_LINE_FIELDS, what="a line").nested(),
+        items_min=1,
+        items_max=BATCH_VALUES_MAX,
+    ),
+    "The lines, oldest first; together 1 MiB at most. The task keeps the newest 64 KiB.",
+    is_required=True,
+)
+LOGGED = Shape("Logged", LEASE_TOKEN, OFFSET, LINES)
+
+_Batch = tuple[int, int, tuple[bytes, ...]]  # A lease token, an offset, and the packed values.
+
+
+def _emission_of(body: Body) -> _Batch:
+    members = EMISSION.parse(body.value)
+    return _batch_of(members, tuple(map(pack, members[VALUES])), VALUES.name)
+
+
+def _logged_of(body: Body) -> _Batch:
+    members = LOGGED.parse(body.value)
+    lines = [pack([line[field] for field in _LINE_FIELDS]) for line in members[LINES]]
+    return _batch_of(members, tuple(lines), LINES.name)
+
+
+def _batch_of(members: Members, values: tuple[bytes, ...], name: str) -> _Batch:
+    size = size_of(values)
+    if size > OUTPUT_BYTES_MAX:
+        detail = f"the {name} take {size:,} bytes, the limit is {OUTPUT_BYTES_MAX:,}"
+        raise Problem("too_large", detail)
+    return members[LEASE_TOKEN], members[OFFSET], values
+
+
+class AppendedResponse(TypedDict):
+    success: Literal[True]
+    added: Annotated[Count, "How many of the items were new."]
+
+
+@resource.route(
+    "POST",
+    "/{id}/output",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(EMISSION, _emission_of),
+    problems=["task_unknown", "lease_lost"],
+)
+async def emit(call: Call, task_id: str, batch: _Batch) -> Reply[AppendedResponse]:
+    """Append values to the output of a running task."""
+    committed = await call.service.propose(Emit(task_id, *batch))
+    call.service.measures.output_values += committed.reply.added
+    call.service.measures.output_values_dropped += committed.reply.dropped
+    return _appended(committed)
+
+
+@resource.route(
+    "POST",
+    "/{id}/logs",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(LOGGED, _logged_of),
+    problems=["task_unknown", "lease_lost"],
+)
+async def keep_logs(call: Call, task_id: str, batch: _Batch) -> Reply[AppendedResponse]:
+    """Append lines to the logs of a running task."""
+    return _appended(await call.service.propose(KeepLogs(task_id, *batch)))
+
+
+def _appended(committed: Committed[Appended]) -> Reply[AppendedResponse]:
+    return Reply({"success": True, "added": committed.reply.added}, 200, write_headers(committed))
+
+
+# Reading the logs.
+
+
+class _Line(TypedDict):
+    time: Time
+    attempt: Count
+    level: str
+    logger: str
+    message: str
+
+
+class LogsResponse(TypedDict):
+    lines: list[_Line]
+    dropped: Annotated[Count, "How many older lines are no longer kept."]
+
+
+@resource.get("/{id}/logs", roles=READ, scope=OWN_QUEUES, query=READING, problems=["task_unknown"])
+async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[LogsResponse]:
+    """Get the newest 64 KiB of what a task's runs have logged, if their workers keep logs."""
+    answered = await call.service.read(GetLogs(task_id), reading)
+    headers = read_headers(answered, reading)
+    logs = known(answered.value, "task", task_id, headers)
+    lines = list(map(_shown_line, logs.lines))
+    return Reply({"lines": lines, "dropped": logs.dropped}, headers=headers)
+
+
+def _shown_line(packed: bytes) -> _Line:
+    values: Any = decode_stored(packed, Format.MSGPACK)
+    time_ms, attempt, level, logger, message = values
+    return {
+        "time": timestamps.written(time_ms),
+        "attempt": attempt,
+        "level": level,
+        "logger": logger,
+        "message": message,
+    }
+
+
+# Long polls.
+
+WAIT = Field(
+    "wait",
+    field_types.decimal_text(field_types.wait_seconds),
+    f"Seconds to wait if there is nothing new; {WAIT_SECONDS_MAX:g} at most.",
+    default=0,
+)
+
+
+class _Poll(NamedTuple):
+    cursor: str | None
+    wait_seconds: float
+    reading: Reading
+
+
+def _cursor_field(pattern: str, description: str) -> Field[str]:
+    def read(value: object) -> str:
+        if isinstance(value, str) and re.fullmatch(pattern, value):
+            return value
+        given = field_types.shown(value)
+        raise field_types.refused(f"must be the `next` value of an earlier response, not {given}")
+
+    return Field("cursor", Check(read, {"type": "string", "pattern": f"^{pattern}$"}), description)
+
+
+def _polling(cursor: Field[str]) -> queries.QueryParser[_Poll]:
+    def poll_of(members: Members) -> _Poll:
+        seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
+        return _Poll(members.get(cursor, None), seconds, queries.reading_of(members))
+
+    return queries.query_of(poll_of, cursor, WAIT, *queries.FRESHNESS)
+
+
+async def _read_news(
+    service: Service,
+    task_id: str,
+    query: Query[A | None],
+    poll: _Poll,
+    is_news: Callable[[A], bool],
+) -> Answered[A | None]:
+    """Answer *query* after each event of the task, until the answer is news or the wait is over."""
+    until = service.now() + poll.wait_seconds
+    with service.notifier.task_changing(task_id) as wakeup:
+        answered = await service.read(query, poll.reading)
+        while answered.value is not None and not is_news(answered.value):
+            if service.is_stopping or service.now() >= until:
+                break
+            async with service.while_visible(query, unknown_task(task_id)):
+                if not await wakeup.wait(until):
+                    break
+            since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
+            answered = await service.read(query, since)
+        return answered
+
+
+# Watching a task.
+
+CHANGE_CURSOR = _cursor_field(
+    "w[0-9a-f]{16}", "The `next` value of the previous response. Without it, nothing is waited for."
+)
+
+
+class TaskChangeResponse(TypedDict):
+    task: TaskResponse
+    next: Annotated[str, "It differs from `cursor` if the status or the progress has changed."]
+
+
+@resource.get(
+    "/{id}/watch",
+    roles=READ + SUBMIT,
+    scope=OWN_QUEUES,
+    query=_polling(CHANGE_CURSOR),
+    problems=["task_unknown"],
+)
+async def watch_task(call: Call, task_id: str, poll: _Poll) -> Reply[TaskChangeResponse]:
+    """Get a task, or wait until its status or its progress changes."""
+    answered = await _read_news(
+        call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
+    )
+    headers = read_headers(answered, poll.reading)
+    view = known(answered.value, "task", task_id, headers)
+    return Reply({"task": shown_task(view), "next": _version_of(view)}, headers=headers)
+
+
+def _version_of(view: TaskView) -> str:
+    # With `deliveries`, a task that has left its status and returned to it counts as changed.
+    watched = pack((view.status.value, view.deliveries, view.progress))
+    return f"w{blake2b(watched, digest_size=8).hexdigest()}"
+
+
+# Reading the output.
+
+OUTPUT_CURSOR = _cursor_field(
+    "o[0-9a-f]{1,16}-[0-9a-f]{1,14}",
+    "The `next` value of the previous response. Without it, the output is read from its beginning. "
+    f"For server-sent events, the header {streams.LAST_SEEN} takes precedence.",
+)
+_OUTPUT_QUERY = _polling(OUTPUT_CURSOR)
+# How often a silent stream asks the leader whether this node is still up to date.
+STREAM_WAIT_SECONDS = 5.0
+
+
+class _Item(TypedDict):
+    run: Annotated[Count, "Which run has emitted the value: the task's `deliveries` at that time."]
+    step: Annotated[str | None, "Reserved; always null."]
+    value: object
+
+
+class OutputResponse(TypedDict):
+    items: list[_Item]
+    next: Annotated[str, "The cursor after these items. It is valid on every node."]
+    status: Annotated[
+        Status,
+        "The task's status at `next`. It is `processing` while more items follow, so the output is "
+        "complete when the status is final.",
+    ]
+    restarted: Annotated[
+        bool, "A new run has replaced the values before `cursor`: discard them, then use `items`."
+    ]
+
+
+async def _follow_output(request: web.Request, service: Service) -> web.StreamResponse:
+    """Stream the output until the task ends. After any error, the reader reconnects."""
+    poll = _OUTPUT_QUERY.parse(HttpCall(service, request).query)
+    if seen := request.headers.get(streams.LAST_SEEN):
+        try:
+            poll = poll._replace(cursor=OUTPUT_CURSOR.check(seen))
+        except Invalid as error:
+            raise invalid([FieldError(streams.LAST_SEEN, error.errors[0][1])]) from None
+    task_id = TASK_ID.read(request.match_info["id"])
+    page, _ = await _page(service, task_id, poll._replace(wait_seconds=0))
+    response = web.StreamResponse(headers=streams.EVENT_HEADERS)
+    await response.prepare(request)
+    if request.method != "HEAD":
+        with suppress(Problem, QuorateError):  # The reader gets the error when it reconnects.
+            await streams.send(request, response, f"retry: {streams.RETRY_MS}\n\n".encode())
+            while True:
+                await streams.send(request, response, await _frames(page))
+                if page.status.is_final or service.is_stopping:
+                    break
+                poll = _Poll(_written(page.next), STREAM_WAIT_SECONDS, FRESH)
+                page, _ = await _page(service, task_id, poll)
+    async with streams.unless_stalled(request, streams.STALLED_SECONDS):
+        await response.write_eof()
+    return response
+
+
+@resource.get(
+    "/{id}/output",
+    roles=READ + SUBMIT,
+    scope=OWN_QUEUES,
+    query=_OUTPUT_QUERY,
+    problems=["task_unknown", "output_gone", "upgrade_pending"],
+    events=_follow_output,
+)
+async def get_task_output(call: Call, task_id: str, poll: _Poll) -> Reply[OutputResponse]:
+    """Get the values that a task has emitted, or wait for the next ones.
+
+    With `Accept: text/event-stream`, the values are streamed until the task ends.
+    """
+    page, headers = await _page(call.service, task_id, poll)
+    output: OutputResponse = {
+        "items": _items(page),
+        "next": _written(page.next),
+        "status": page.status.value,
+        "restarted": page.is_restarted,
+    }
+    return Reply(output, headers=headers)
+
+
+async def _page(service: Service, task_id: str, poll: _Poll) -> tuple[OutputPage, dict[str, str]]:
+    """The page after the poll's cursor, and the headers of its response.
+
+    Raises:
+        Problem: 410 if values after the cursor are no longer kept.
+    """
+    await service.check_rules(FEATURE.first_version, FEATURE.name)
+    query = GetOutput(task_id, _cursor_of(poll.cursor))
+    service.measures.output_readers += 1
+    try:
+        answered = await _read_news(service, task_id, query, poll, _has_news)
+    finally:
+        service.measures.output_readers -= 1
+    headers = read_headers(answered, poll.reading)
+    page = known(answered.value, "task", task_id, headers)
+    if page.missed:
+        oldest = _written(page.next)
+        raise Problem(
+            "output_gone",
+            f"{page.missed:,} values of the output of task {task_id} are no longer kept: a task "
+            f"keeps {OUTPUT_BYTES_MAX:,} bytes, or fewer if the cluster's memory is full",
+            headers=headers,
+            members={"oldest": oldest, "missed": page.missed, "restarted": page.is_restarted},
+        )
+    return page, headers
+
+
+def _has_news(page: OutputPage) -> bool:
+    return bool(page.values or page.missed or page.is_restarted or page.status.is_final)
+
+
+def _items(page: OutputPage) -> list[_Item]:
+    return [
+        {"run": page.run, "step": None, "value": Stored(value, Format.MSGPACK)}
+        for value in page.values
+    ]
+
+
+async def _frames(page: OutputPage) -> bytes:
+    """A page as server-sent events. The id of each is the cursor after it."""
+    token, count = page.next.lease_token, page.next.count - len(page.values)
+    frames = []
+    if page.is_restarted:
+        frames.append(_frame(OutputCursor(token, count), "event: restart\n", b"{}"))
+    for number, item in enumerate(_items(page), start=count + 1):
+        frames.append(_frame(OutputCursor(token, number), "", await written(item, Format.JSON)))
+    if page.status.is_final:
+        ended = await written({"status": page.status.value}, Format.JSON)
+        frames.append(_frame(page.next, "event: end\n", ended))
+    return b"".join(frames) or b": alive\n\n"
+
+
+def _frame(cursor: OutputCursor, kind: str, content: bytes) -> bytes:
+    return f"id: {_written(cursor)}\n{kind}data: ".encode() + content + b"\n\n"
+
+
+def _written(cursor: OutputCursor) -> str:
+    return f"o{cursor.lease_token:x}-{cursor.count:x}"
+
+
+def _cursor_of(text: str | None) -> OutputCursor:
+    if text is None:
+        return BEGINNING
+    return OutputCursor(*(int(number, 16) for number in text.removeprefix("o").split("-")))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    measures = service.measures
+    return [
+        metrics.counter(
+            "output_values", "Values that tasks emitted through this node.", measures.output_values
+        ),
+        metrics.counter(
+            "output_values_dropped",
+            "Values that had to go to make room for those emitted through this node.",
+            measures.output_values_dropped,
+        ),
+        metrics.gauge(
+            "output_readers", "Readers that wait for a task's output.", measures.output_readers
+        ),
+    ]
