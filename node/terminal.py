@@ -33,9 +33,9 @@ def json_line(value: object, *, default: Callable[[Any], object] | None = None) 
     return json.dumps(value, ensure_ascii=not is_unicode, default=default)
 
 
-def echo(text: object = "", *, err: bool = False) -> None:
+def echo(text: object = "", *, err: bool = False, end: str = "\n") -> None:
     """Print *text* as a line on standard output or, with *err*, on standard error."""
-    _write(sys.stderr if err else sys.stdout, f"{escaped(str(text))}\n")
+    _write(sys.stderr if err else sys.stdout, escaped(f"{text}{end}"))
 
 
 def echo_heading(text: str) -> None:

@@ -10,7 +10,7 @@ class Role(StrEnum):
     """What a token allows."""
 
     READ = "read"  # See tasks, queues, workers, nodes, events and metrics.
-    SUBMIT = "submit"  # Submit tasks; get or cancel a task by its id.
+    SUBMIT = "submit"  # Submit tasks; get, follow or cancel a task by its id.
     WORK = "work"  # Run tasks as a worker.
     OPERATE = "operate"  # Change tasks, queues, schedules, limits and workers.
     ADMIN = "admin"  # Add and remove nodes, and upgrade the cluster.

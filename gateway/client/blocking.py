@@ -11,7 +11,7 @@ import atexit
 import sys
 import warnings
 import weakref
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import (
@@ -27,6 +27,7 @@ from typing import (
 
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
+from quorate.gateway.client.following import OnGap, OnRestart
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
@@ -74,6 +75,19 @@ class BlockingHandle(Generic[R]):
         """Wait until the task has ended and return its result, as `Handle.result` does."""
         return self._portal.run(self._original.result(timeout=timeout))
 
+    def output(
+        self, *, on_restart: OnRestart | None = None, on_gap: OnGap | None = None
+    ) -> Iterator[Any]:
+        """Yield the values that the handler emits, as `Handle.output` does.
+
+        *on_restart* and *on_gap* are called on the reader's thread.
+        """
+        for page in self._portal.iterate(self._original._output_pages()):
+            for notice in page.notices(on_restart, on_gap):
+                notice()
+            yield from page.values
+
+    watch = iterating(Handle.watch)
     ended = blocking(Handle.ended)
     task = blocking(Handle.task)
     status = blocking(Handle.status)

@@ -16,7 +16,9 @@ QuorateError
 │   ├── LimitsFull          there are too many limits
 │   ├── EntriesGone         the requested log entries are no longer kept
 │   ├── EventsGone          events that the reader has not received are no longer kept
+│   ├── OutputGone          values that the reader has not received are no longer kept
 │   └── InvalidRequest      `errors` names each wrong field
+├── Restarted               a new run has replaced output that the reader has received
 └── NoResult                the task has ended without a result; `task` has its last state
     ├── TaskFailed          `error`, `traceback` and more describe its last attempt
     ├── TaskCancelled
@@ -98,6 +100,16 @@ class EventsGone(RequestRefused):
         self.oldest = str(problem.get("oldest", ""))
 
 
+class OutputGone(RequestRefused):
+    """`missed` values of a task's output that the reader has not received are no longer kept."""
+
+    def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
+        super().__init__(status, problem)
+        self.missed = int(problem.get("missed", 0))
+        self.oldest = str(problem.get("oldest", ""))  # The cursor of the values that are kept.
+        self.is_restarted = bool(problem.get("restarted"))
+
+
 class InvalidRequest(RequestRefused):
     """Fields of the request are wrong. `errors` names each one."""
 
@@ -115,6 +127,7 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
     "limits_full": LimitsFull,
     "entries_gone": EntriesGone,
     "events_gone": EventsGone,
+    "output_gone": OutputGone,
     "invalid": InvalidRequest,
 }
 
@@ -122,6 +135,10 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
 def refusal(status: int, problem: Mapping[str, Any]) -> RequestRefused:
     """Return the exception for an error response."""
     return _BY_CODE.get(str(problem.get("code")), RequestRefused)(status, problem)
+
+
+class Restarted(QuorateError):
+    """The task runs again, and its new output replaces the values that the reader has received."""
 
 
 class NoResult(QuorateError):

@@ -1,16 +1,18 @@
-"""Handles of submitted tasks: query, cancel or retry a task, and wait for its result."""
+"""Handles of submitted tasks: query, follow, cancel or retry a task, and wait for its result."""
 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
-from collections.abc import AsyncIterator, Callable, Generator
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator
+from contextlib import AbstractContextManager, aclosing, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.errors import NO_RESULTS
+from quorate.gateway.client.following import FINAL, OnGap, OnRestart, Page, changes, output_pages
 from quorate.gateway.wire.annotations import Annotation, Misfit
 
 if TYPE_CHECKING:
@@ -21,7 +23,6 @@ R = TypeVar("R")
 
 log = logging.getLogger(__name__)
 
-FINAL = frozenset({"completed", *NO_RESULTS})
 WAIT_SECONDS = 30.0  # How long one request waits on the server before it is repeated.
 # The shorter wait for a stale read. The node may have lost contact with the leader, and would then
 # not learn that the task has ended.
@@ -160,6 +161,50 @@ class Handle(Generic[R]):
         if task["status"] in NO_RESULTS:
             return await self._client.task(self.id)
         return task
+
+    async def output(
+        self, *, on_restart: OnRestart | None = None, on_gap: OnGap | None = None
+    ) -> AsyncGenerator[Any, None]:
+        """Yield the values that the handler emits, from the first, in order, until the task ends.
+
+        If the task runs again, the new run's values replace the old ones. *on_restart* is then
+        called first, so that you can discard what you have. *on_gap* is called with the number of
+        values that are skipped because they are no longer kept. Both may be async.
+
+        Raises:
+            TaskFailed, TaskCancelled, TaskExpired: after the last value, as in `result`.
+            Restarted, OutputGone: in place of a call of *on_restart* or *on_gap*.
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        async with aclosing(self._output_pages()) as pages:
+            async for page in pages:
+                for notice in page.notices(on_restart, on_gap):
+                    if inspect.isawaitable(noticing := notice()):
+                        await noticing
+                for value in page.values:
+                    yield value
+
+    async def _output_pages(self) -> AsyncGenerator[Page, None]:
+        with waits.get()(self.id):
+            async with aclosing(output_pages(self._poll, self.id)) as pages:
+                async for page in pages:
+                    yield page
+
+    async def watch(self) -> AsyncGenerator[Object, None]:
+        """Yield the task now, and at each change of its status or progress, until it has ended.
+
+        Changes that happen while you handle an earlier one are yielded as one: the newest state.
+
+        Raises:
+            TaskUnknown: there is no task with this id, or it is no longer kept.
+        """
+        with waits.get()(self.id):
+            async with aclosing(changes(self._poll)) as tasks:
+                async for task in tasks:
+                    yield task
+
+    async def _poll(self, name: str, parameters: Object, wait: float) -> Object:
+        return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)
 
     async def cancel(self) -> Object:
         """Cancel the task, or ask its worker to stop if it is running. Returns the task."""

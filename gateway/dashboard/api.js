@@ -12,9 +12,9 @@ export const staleness = { seconds: 0 };
 
 /** An error response, or no response at all (`code` is "unreachable"). */
 export class Problem extends Error {
-	constructor({ detail, code, status = 0, title = "" }) {
+	constructor({ detail, code, status = 0, title = "", ...members }) {
 		super(detail || title || `the request failed with status ${status}`);
-		Object.assign(this, { code, status });
+		Object.assign(this, { code, status, members });
 	}
 }
 

@@ -50,6 +50,7 @@ COMMANDS = {
     "worker": Home("worker", "worker", "Run a worker, which executes tasks"),
     "submit": Home("submit", "submit", "Submit a task, or a file of tasks"),
     "task": Home("tasks", "show_task", "Show one task or its events"),
+    "output": Home("following", "follow_output", "Follow the values that a task emits"),
     "tasks": Home("tasks", "list_tasks", "List tasks, newest first"),
     "failures": Home("tasks", "list_failures", "List failed tasks by type and error"),
     "cancel": Home("task_actions", "cancel", "Cancel tasks"),

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 import click
 
 from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.filters import filter_options
@@ -38,7 +41,7 @@ def show_task(
     patience: float,
     wants_json: bool,
 ) -> int:
-    """Show the task with this ID: its status, result, settings and exceptions."""
+    """Show the task with this ID: its status, result, settings, exceptions and logs."""
 
     async def work(client: Client) -> int:
         if waits or wait_timeout is not None:
@@ -50,19 +53,42 @@ def show_task(
             least = ("lease_token", "worker_id", "error")
             print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
         else:
-            _print_task(task, wants_json=wants_json)
+            logs = await _logs_of(client, task)
+            if wants_json:
+                print_object(task | ({"logs": logs["lines"]} if logs else {}), wants_json=True)
+            else:
+                _print_task(task)
+                _print_logs(logs)
         return 0
 
     return with_client(url, patience, work)
 
 
-def _print_task(task: Object, *, wants_json: bool) -> None:
+async def _logs_of(client: Client, task: Object) -> Object | None:
+    """The lines that are kept with the task, or None if there are none to show."""
+    try:
+        logs = await client.call("task_logs", {"id": task["id"]})
+    # The node runs an older version, the token lacks the role `read`, or the task is gone by now.
+    except RequestRefused:
+        return None
+    return logs if logs["lines"] else None
+
+
+def _print_logs(logs: Object | None) -> None:
+    if logs is None:
+        return
+    if logs["dropped"]:
+        echo(f"\n{logs['dropped']:,} earlier lines of the logs are no longer kept")
+    for attempt, lines in groupby(logs["lines"], key=itemgetter("attempt")):
+        echo(f"\nattempt {attempt} logged")
+        for line in lines:
+            echo(f"{line['time']} {line['level'].upper()} {line['logger']} {line['message']}")
+
+
+def _print_task(task: Object) -> None:
     """Print the task's fields, then the exceptions of its failed attempts with their tracebacks."""
-    # Nodes that run an older version do not send `exceptions`.
-    exceptions = [] if wants_json else task.get("exceptions", [])
-    shown = {name: value for name, value in task.items() if wants_json or name != "exceptions"}
-    print_object(shown, wants_json=wants_json)
-    for raised in exceptions:
+    print_object({name: value for name, value in task.items() if name != "exceptions"})
+    for raised in task.get("exceptions", []):  # Nodes that run an older version do not send them.
         echo(f"\nattempt {raised['attempt']} failed with {raised['type'] or 'an exception'}")
         print_object(raised["attributes"])
         echo((raised["traceback"] or "").rstrip())

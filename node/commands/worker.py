@@ -109,6 +109,13 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
     type=click.IntRange(1, SLOTS_MAX),
     help="Restart when this many slots are blocked by handlers that do not stop; default: never.",
 )
+@option(
+    "--keep-logs",
+    variable="QUORATE_KEEP_LOGS",
+    is_flag=True,
+    help="Store the last 64 KiB of what handlers log with each task, for `quorate task` and the"
+    " dashboard.",
+)
 @click.option(
     "--no-processes",
     "avoids_processes",

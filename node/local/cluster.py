@@ -98,6 +98,7 @@ class LocalSettings:
     # The handler modules that workers import. If empty, workers serve the built-in task types.
     modules: tuple[str, ...] = ()
     slots: int = 4
+    keep_logs: bool = False  # See `quorate worker --keep-logs`.
     lease_seconds: float = 15.0
     election_seconds: float = ELECTION_SECONDS
     # Each node's memory quota. If None, `memory_bytes_default` computes it.
@@ -224,7 +225,9 @@ class LocalCluster:
     async def start_worker(self, name: str) -> Child:
         """Start a worker with the URLs of all nodes, except the nodes that failed to start."""
         urls = (place.url for node, place in self.places.items() if node not in self.given_up)
-        options = ("--url", ",".join(urls), "--slots", str(self.settings.slots))
+        options = ["--url", ",".join(urls), "--slots", str(self.settings.slots)]
+        if self.settings.keep_logs:
+            options.append("--keep-logs")
         return await self._start(name, "worker", *self.settings.modules, "--name", name, *options)
 
     async def wait_ready(self, *, timeout_seconds: float = READY_TIMEOUT_SECONDS) -> str:

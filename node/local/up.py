@@ -98,6 +98,7 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
                 http_port=settings.http_port,
                 raft_port=raft_port_for(settings.http_port),
                 modules=settings.modules,
+                keep_logs=True,
                 lease_seconds=settings.lease_seconds,
                 memory_bytes_max=settings.memory_bytes_max,
                 reports=Path(),  # `quorate chaos run` writes reports to its working directory.

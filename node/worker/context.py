@@ -1,6 +1,6 @@
 """The context of a handler: the task, whether to stop, and how to report progress.
 
-It does no I/O: progress and checkpoints are passed to callbacks.
+It does no I/O: progress, checkpoints and output are passed to callbacks.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class Cancellation:
 class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
 
-    All methods can be called from any thread, and none of them waits for the cluster.
+    All methods can be called from any thread, and only `emit` may wait for the cluster.
     """
 
     task_id: str = ""
@@ -148,6 +148,7 @@ class Context:
     resources: Mapping[Resource[Any], Any] = field(default_factory=dict, repr=False)
     on_progress: Callable[[Any], None] = _ignore
     on_checkpoint: Callable[[Any], None] = _ignore
+    on_emit: Callable[[Any], None] = _ignore
 
     @property
     def is_cancelled(self) -> bool:
@@ -193,6 +194,18 @@ class Context:
     def progress(self, value: Any) -> None:
         """Report the task's progress to users. *value* replaces the previous one."""
         self.on_progress(value)
+
+    def emit(self, value: Any) -> None:
+        """Append *value* to the task's output, which `handle.output()` yields as it arrives.
+
+        Values are sent in the background, and are stored before the task's outcome. If the cluster
+        cannot keep up, a plain handler waits here. An async handler never does: beyond 16 MiB, its
+        oldest unsent values are dropped.
+
+        Raises:
+            TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
+        """
+        self.on_emit(value)
 
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.

@@ -22,12 +22,15 @@ from quorate.gateway.schema import timestamps
 from quorate.node.worker.calling import Unfinished, on_loop, on_thread
 from quorate.node.worker.context import Context, Progress, StopReason
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
+from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.outcomes import (
     STOPPED,
+    Completed,
     Failed,
     Outcome,
     failure,
 )
+from quorate.node.worker.output import RunOutput
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
@@ -70,6 +73,7 @@ class HandlerRun:
         middleware: Sequence[Middleware[Context]] = (),
         resources: Mapping[Resource[Any], Any] = MappingProxyType({}),
         variables: contextvars.Context | None = None,
+        output: RunOutput | None = None,
     ) -> None:
         """The run gets its own copy of the context *variables*, by default of the current ones."""
         self._handler = handler
@@ -81,33 +85,17 @@ class HandlerRun:
         self._processes = processes
         self._listener = listener
         self._middleware = middleware
+        self._output = output
         self._variables = contextvars.copy_context() if variables is None else variables.copy()
         self._loop = asyncio.get_running_loop()
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
-        scheduled_for = lease.get("scheduled_for")
-        self.context = Context(
-            task_id=lease["id"],
-            type=lease["type"],
-            queue=lease["queue"],
-            attempt=lease["attempt"],
-            # Older nodes do not send the next four fields.
-            max_attempts=lease.get("max_attempts", _ATTEMPTS_MAX),
-            deliveries=lease.get("deliveries") or lease["attempt"],
-            tenant=lease.get("tenant"),
-            key=lease.get("key"),
-            lease_token=lease["lease_token"],
-            meta=lease["meta"],
-            traceparent=lease["traceparent"],
-            tracestate=lease.get("tracestate"),  # Older nodes do not send this field.
-            scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
-            waited_seconds=lease.get("waited"),
-            last_checkpoint=reporter.progress.checkpoint,
-            resources=resources,
-            on_progress=reporter.on_progress,
-            on_checkpoint=reporter.on_checkpoint,
-        )
+        self.context = _context_of(lease, reporter, resources)
         self._variables.run(current_run.set, self.context)
+        if output is not None:
+            self.context.on_emit = output.emit
+            if output.keeps_logs:
+                self._variables.run(keep_logs, output.keep_line)
 
     @property
     def _is_stopped(self) -> bool:
@@ -120,7 +108,9 @@ class HandlerRun:
             return
         handler, context = self._handler, self.context
         enter = partial(entered, self._middleware, context)
-        call = partial(_call, handler, context, self._payload, self._argument, self._processes)
+        call = partial(
+            _call, handler, context, self._payload, self._argument, self._processes, self._output
+        )
         if handler.in_process or handler.is_async:
             work = on_loop(enter, call, context.cancelled)
             self._follow(self._loop.create_task(work, context=self._variables))
@@ -134,6 +124,8 @@ class HandlerRun:
         Only the first call has an effect: a second cancellation would interrupt the handler's
         cleanup.
         """
+        if reason != "cancelled" and self._output is not None:
+            self._output.discard()
         if self._is_stopped:
             return
         self._variables.copy().run(self._log_stop, reason)
@@ -184,6 +176,17 @@ class HandlerRun:
         else:
             # A handler that knew of its stop may have returned a part of its result.
             outcome = STOPPED if self.context.cancelled.was_noticed else result
+        if self._output is not None and (storing := self._output.close()) is not None:
+            storing.add_done_callback(partial(self._on_stored, outcome))
+        else:
+            self._listener.on_outcome(self.context.lease_token, outcome)
+
+    def _on_stored(self, outcome: Outcome, storing: asyncio.Task[str | None]) -> None:
+        """Report the outcome, now that the run's output is in the cluster."""
+        if storing.cancelled():
+            outcome = STOPPED
+        elif isinstance(outcome, Completed) and (rejection := storing.result()):
+            outcome = Failed(f"the output cannot be stored: {rejection}")
         self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:
@@ -239,17 +242,45 @@ class HandlerRun:
             log.error("%s", raised, exc_info=(type(error), error, frames_of_handler(error)))
 
 
+def _context_of(
+    lease: Mapping[str, Any], reporter: _Reporter, resources: Mapping[Resource[Any], Any]
+) -> Context:
+    scheduled_for = lease.get("scheduled_for")
+    return Context(
+        task_id=lease["id"],
+        type=lease["type"],
+        queue=lease["queue"],
+        attempt=lease["attempt"],
+        # Older nodes do not send the next four fields.
+        max_attempts=lease.get("max_attempts", _ATTEMPTS_MAX),
+        deliveries=lease.get("deliveries") or lease["attempt"],
+        tenant=lease.get("tenant"),
+        key=lease.get("key"),
+        lease_token=lease["lease_token"],
+        meta=lease["meta"],
+        traceparent=lease["traceparent"],
+        tracestate=lease.get("tracestate"),  # Older nodes do not send this field.
+        scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
+        waited_seconds=lease.get("waited"),
+        last_checkpoint=reporter.progress.checkpoint,
+        resources=resources,
+        on_progress=reporter.on_progress,
+        on_checkpoint=reporter.on_checkpoint,
+    )
+
+
 def _call(
     handler: Handler[..., Any],
     context: Context,
     payload: Any,
     argument: str | None,
     processes: Processes,
+    output: RunOutput | None,
 ) -> Any:
     """Call the handler with the task's data. The result is awaitable unless it runs on a thread."""
     arguments = handler.bind(payload, argument)
     if handler.in_process:  # The handler's process converts its arguments itself.
-        return processes.run(handler, context, arguments)
+        return processes.run(handler, context, arguments, output)
     return handler.call(context, arguments)
 
 

@@ -29,6 +29,7 @@ from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.handlers import import_module
+from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.open_resources import ProcessResources
 from quorate.node.worker.outcomes import (
     Completed,
@@ -37,6 +38,7 @@ from quorate.node.worker.outcomes import (
     exited,
     failure,
 )
+from quorate.node.worker.output import emitted
 from quorate.node.worker.process_pool import ProcessSetup
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.run_logs import mark_records
@@ -69,7 +71,10 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 trace = fields.pop("trace", None)
                 context = reporter.context(fields, resources)
-                reporter.finish(_run((module, name), context, arguments, setup, trace))
+                around: list[Middleware[Context]] = [partial(continued, trace)]
+                if setup.get("keeps_logs"):
+                    around.insert(0, reporter.keep_logs)
+                reporter.finish(_run((module, name), context, arguments, setup, around))
 
 
 def _messages(connection: socket.socket) -> Iterator[Any]:
@@ -93,7 +98,7 @@ class _Reporter:
         self._token = token
 
     def context(self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any]) -> Context:
-        """Create the run's context, whose progress and checkpoints are sent to the worker."""
+        """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
         return Context(
             **fields,
@@ -101,7 +106,12 @@ class _Reporter:
             resources=resources,
             on_progress=lambda value: self._send("progress", value),
             on_checkpoint=lambda value: self._send("checkpoint", value),
+            on_emit=lambda value: self._send("emit", emitted(value)[0]),
         )
+
+    def keep_logs(self, _context: Context) -> None:
+        """A middleware: send the lines that the run logs."""
+        keep_logs(partial(self._send, "line"))
 
     def finish(self, outcome: Outcome) -> None:
         """Send the outcome of the run."""
@@ -129,7 +139,7 @@ def _run(
     context: Context,
     arguments: dict[str, Any],
     setup: ProcessSetup,
-    trace: Mapping[str, str] | None,
+    around: Sequence[Middleware[Context]],
 ) -> Outcome:
     try:
         # Import outside the run, so that later runs inherit the context variables that modules set.
@@ -138,7 +148,7 @@ def _run(
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        middleware = (partial(continued, trace), *own)
+        middleware = (*around, *own)
         return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))

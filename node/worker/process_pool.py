@@ -26,6 +26,7 @@ from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import ProcessFailedError, is_stopped
+from quorate.node.worker.output import RunOutput
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.tasks import Handler
 
@@ -48,6 +49,7 @@ class ProcessSetup(TypedDict, total=False):
 
     middleware: list[tuple[str, str]]  # The module and the name of each.
     replaced: list[str]  # The names of the resources that the worker replaces.
+    keeps_logs: bool
 
 
 class Processes:
@@ -77,7 +79,11 @@ class Processes:
         self._is_closed = False
 
     async def run(
-        self, handler: Handler[..., Any], context: Context, arguments: dict[str, Any]
+        self,
+        handler: Handler[..., Any],
+        context: Context,
+        arguments: dict[str, Any],
+        output: RunOutput | None = None,
     ) -> Any:
         """Run the handler and return its result. Cancelling this kills the process.
 
@@ -95,7 +101,9 @@ class Processes:
             )
         process = self._idle.pop() if self._idle else await _Process.start(self._name, self._setup)
         try:
-            result = await process.run((module, handler.function.__qualname__), context, arguments)
+            result = await process.run(
+                (module, handler.function.__qualname__), context, arguments, output
+            )
         except BaseException:
             if process.is_idle and not self._is_closed:
                 self._keep(process)
@@ -172,7 +180,13 @@ class _Process:
         writer.write(msgpack.packb(setup))
         return cls(process, reader, writer)
 
-    async def run(self, place: Sequence[str], context: Context, arguments: dict[str, Any]) -> Any:
+    async def run(
+        self,
+        place: Sequence[str],
+        context: Context,
+        arguments: dict[str, Any],
+        output: RunOutput | None,
+    ) -> Any:
         """Run a handler in the process and return its result.
 
         *place* is the handler's module and name.
@@ -187,11 +201,7 @@ class _Process:
             token, kind, *values = await self._next()
             if token != context.lease_token:
                 continue  # A thread or child process of an earlier handler sent this message.
-            if kind == "progress":
-                context.progress(*values)
-            elif kind == "checkpoint":
-                context.checkpoint(*values)
-            else:
+            if not await _pass_on(kind, values[0], context, output):
                 break
         self.is_idle = True
         if kind == "completed":
@@ -261,6 +271,24 @@ class _Process:
             return await self._reader.read(_CHUNK_BYTES)
         except ConnectionError:
             return b""
+
+
+async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | None) -> bool:
+    """Pass on what a running handler has reported. Return False if the message is its outcome."""
+    match kind:
+        case "progress":
+            context.progress(value)
+        case "checkpoint":
+            context.checkpoint(value)
+        case "emit":
+            context.emit(value)
+            if output is not None:  # The handler waits as soon as its socket is full.
+                await output.wait_while_full()
+        case "line" if output is not None:
+            output.keep_line(value)
+        case _:
+            return False
+    return True
 
 
 def resident_bytes(pid: int) -> int:

@@ -41,6 +41,7 @@ from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.missing_limits import create_missing
 from quorate.node.worker.open_resources import Resources, WorkerResources
 from quorate.node.worker.outcomes import Failed, Outcome
+from quorate.node.worker.output import OutputSender, RunOutput
 from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.run_logs import log_end, mark_records
 from quorate.node.worker.session import Session
@@ -81,6 +82,7 @@ class WorkerSettings:
     process_memory_bytes_max: int | None = None
     # Stop when this many slots are blocked by handlers that cannot be stopped. None: never.
     restart_when_blocked: int | None = None
+    keep_logs: bool = False  # Whether to store what runs log with their tasks.
     # Credentials for nodes that need a token or use TLS. A field that is None is read from the
     # environment (see `Credentials.given`).
     token: str | None = field(default=None, repr=False)
@@ -145,6 +147,7 @@ class TaskWorker:
         return {
             "middleware": [each.place() for each in self._own_middleware],
             "replaced": self._resources.replaced,
+            "keeps_logs": self._settings.keep_logs,
         }
 
     def stop(self) -> None:
@@ -195,6 +198,8 @@ class TaskWorker:
                     await self._work()
 
     async def _work(self) -> None:
+        keeps_logs = self._settings.keep_logs
+        self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
             linking = asyncio.create_task(self._link.run())
@@ -215,6 +220,7 @@ class TaskWorker:
                     task.cancel()
                 await asyncio.gather(linking, serving, return_exceptions=True)
                 await asyncio.gather(*(run.abandon() for run in list(self._runs.values())))
+                await self._output.close()
                 await self._processes.close()
 
     async def _serve(self) -> None:
@@ -407,6 +413,7 @@ class TaskWorker:
             middleware=self._process_middleware if handler.in_process else self._middleware,
             resources=self._resources.values,
             variables=self._variables,
+            output=RunOutput(self._output, lease["id"], token),
         )
         try:
             run.start()

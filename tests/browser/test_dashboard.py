@@ -113,6 +113,28 @@ def hostile() -> Iterator[tuple[str, str]]:
         yield cluster.url, failed.id
 
 
+def test_a_tasks_page_follows_its_output_and_logs(visit: OpenTab) -> None:
+    line = {"time": "2030-01-31T12:00:00Z", "attempt": 1, "message": HOSTILE}
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        task_id = client.submit("chat").id
+        worker_id = client.register()["worker_id"]
+        run = {"id": task_id, "lease_token": client.lease(worker_id)[0]["lease_token"]}
+        client.call("emit", run | {"offset": 3, "values": ["Hel"]})
+        tab = visit(cluster.url).open(f"tasks/{task_id}")
+        output, logs = tab.locator(".tail").first, tab.locator(".tail").nth(1)
+
+        client.call("emit", run | {"offset": 4, "values": ["lo", {"a": 1}]})
+        client.call("keep_logs", run | {"offset": 0, "lines": [line]})
+        expect(output.locator("pre")).to_have_text('Hello {"a":1}')
+        expect(output).to_contain_text("3 earlier values are not shown.")
+        expect(logs).to_contain_text(HOSTILE.removesuffix("\u202e"))
+
+        client.release(task_id, run["lease_token"])
+        run["lease_token"] = client.lease(worker_id)[0]["lease_token"]
+        client.call("emit", run | {"offset": 0, "values": ["Anew"]})
+        expect(output).to_have_text("OutputAnew")
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_hostile_text_stays_text(visit: OpenTab, hostile: tuple[str, str], page: str) -> None:
     url, _failed = hostile

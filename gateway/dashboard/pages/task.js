@@ -17,6 +17,7 @@ import {
 } from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
+import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { took } from "./tasks.js";
 
 const COLUMNS = {
@@ -45,18 +46,25 @@ export const task = {
 
 	async load({ path }, before) {
 		const id = part(path[1]);
-		const [one, events] = await Promise.all([read(`tasks/${id}`), read(`tasks/${id}/events`)]);
+		const [one, events, output, logs] = await Promise.all([
+			read(`tasks/${id}`),
+			read(`tasks/${id}/events`),
+			loadOutput(id, before?.output),
+			loadLogs(id),
+		]);
 		const ids = events.events.map((event) => event.worker_id).filter(Boolean);
 		return {
 			one,
 			events,
+			output,
+			logs,
 			queue: one.status === "pending" ? await read(`queues/${part(one.queue)}`) : null,
 			path: before?.path ?? askPath(id),
 			workers: await named(ids, before?.workers),
 		};
 	},
 
-	view({ one, events, queue, path, workers }) {
+	view({ one, events, output, logs, queue, path, workers }) {
 		const latest = one.exceptions.find((each) => each.lease_token === one.lease_token);
 		return [
 			h("p.crumbs", link(["tasks"], "Tasks"), " / ", link(["tasks"], one.type, { type: one.type })),
@@ -107,6 +115,8 @@ export const task = {
 							typeof one.progress !== "number" &&
 							block("Progress", one.progress),
 			),
+			outputPart(output),
+			logsPart(logs),
 			h("h2", "What happened"),
 			timeline(one, events, { path, workers }),
 		];

@@ -1,0 +1,107 @@
+"""Follows a running task with long polls: the values that it emits, and its changes.
+
+Each poll may go to another node, because cursors are valid on all of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Any, NamedTuple
+
+from quorate.gateway.client.errors import NO_RESULTS, OutputGone, RequestRefused, Restarted
+from quorate.gateway.client.failover import Object
+
+FINAL = frozenset({"completed", *NO_RESULTS})
+# How long one poll waits. A node that has lost the leader is noticed only by the next poll.
+WAIT_SECONDS = 5.0
+OLD_NODE_SECONDS = 0.5  # How often a node that cannot report changes is asked.
+
+# Calls an operation for one task, with these parameters, and lets it wait for these seconds.
+Poll = Callable[[str, Object, float], Awaitable[Object]]
+OnRestart = Callable[[], object]
+OnGap = Callable[[int], object]
+
+
+class Page(NamedTuple):
+    """The next values of a task's output, and what has happened before them."""
+
+    values: list[Any]
+    restarted: Restarted | None = None
+    gone: OutputGone | None = None
+
+    def notices(self, on_restart: OnRestart | None, on_gap: OnGap | None) -> list[OnRestart]:
+        """The reader's functions to call before it gets the values.
+
+        Raises:
+            Restarted, OutputGone: the reader has given no function for what has happened.
+        """
+        notices: list[OnRestart] = []
+        if self.restarted is not None:
+            if on_restart is None:
+                raise self.restarted
+            notices.append(on_restart)
+        if (gone := self.gone) is not None:
+            if on_gap is None:
+                raise gone
+            notices.append(lambda: on_gap(gone.missed))
+        return notices
+
+
+async def output_pages(poll: Poll, task_id: str) -> AsyncGenerator[Page, None]:
+    """Yield the task's output until the task has ended.
+
+    Raises:
+        NoResult: the task has ended without a result.
+    """
+    cursor, has_values = None, False
+    while True:
+        gone = None
+        try:
+            page = await poll("task_output", {"cursor": cursor}, WAIT_SECONDS)
+        except OutputGone as error:
+            gone = error
+            page = {"items": [], "next": error.oldest, "restarted": error.is_restarted}
+        cursor, values = page["next"], [item["value"] for item in page["items"]]
+        restarted = _restarted(task_id) if page["restarted"] and has_values else None
+        has_values = bool(values) or (has_values and not restarted)
+        if values or restarted or gone:
+            yield Page(values, restarted, gone)
+        if page.get("status") == "completed":
+            return
+        if page.get("status") in FINAL:
+            task = await poll("task", {}, 0)
+            if no_result := NO_RESULTS.get(task["status"]):  # Otherwise somebody has retried it.
+                raise no_result(task)
+
+
+def _restarted(task_id: str) -> Restarted:
+    return Restarted(
+        f"task {task_id} runs again, which replaces its output so far:"
+        " pass `on_restart` to `output()` to discard the old values and go on"
+    )
+
+
+async def changes(poll: Poll) -> AsyncGenerator[Object, None]:
+    """Yield the task now and after each change of its status or progress, until it has ended."""
+    cursor: object = None
+    while True:
+        task, newest = await _next_state(poll, cursor)
+        if newest != cursor:
+            yield task
+        if task["status"] in FINAL:
+            return
+        cursor = newest
+
+
+async def _next_state(poll: Poll, cursor: object) -> tuple[Object, object]:
+    """The task, after a change or a timeout, and a value that differs if it has changed."""
+    if not isinstance(cursor, tuple):
+        try:
+            answer = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
+        except RequestRefused as error:
+            if error.code != "not_found":  # Old nodes do not have this call.
+                raise
+        else:
+            return answer["task"], answer["next"]
+    task = await poll("task", {}, OLD_NODE_SECONDS if cursor else 0)
+    return task, (task["status"], task["progress"])

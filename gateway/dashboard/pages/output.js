@@ -1,0 +1,82 @@
+// What the runs of a task have emitted and logged: two parts of the task's page.
+
+import { read } from "../api.js";
+import { h } from "../dom.js";
+import { counted } from "../format.js";
+import { p } from "../parts.js";
+
+const VALUES_MAX = 5_000; // The page shows only the newest values.
+const PAGES_MAX = 100; // For each refresh, because a busy task always has more.
+const NONE = { values: [], earlier: 0, next: null };
+// Older nodes, and clusters that have not been upgraded yet, have no output and no logs.
+const UNSUPPORTED = ["not_found", "upgrade_pending"];
+
+/** Read the values that follow those in `before`. `earlier` counts the ones that are left out. */
+export async function loadOutput(id, before = NONE) {
+	let output = before;
+	for (let pages = 0; pages < PAGES_MAX; pages++) {
+		const page = await pageAfter(id, output.next);
+		const kept = page.restarted ? NONE : output;
+		const all = [...kept.values, ...page.items.map((item) => item.value)];
+		const values = page.missed ? [] : all.slice(-VALUES_MAX);
+		const earlier = kept.earlier + all.length - values.length + (page.missed ?? 0);
+		output = { values, earlier, next: page.next };
+		if (!page.items.length && !page.missed) break;
+	}
+	return output;
+}
+
+async function pageAfter(id, cursor) {
+	try {
+		return await read(`tasks/${id}/output`, { cursor });
+	} catch (error) {
+		if (UNSUPPORTED.includes(error.code)) return { items: [], next: null };
+		if (error.code !== "output_gone") throw error;
+		return { ...error.members, items: [], next: error.members.oldest };
+	}
+}
+
+export const loadLogs = (id) =>
+	read(`tasks/${id}/logs`).catch((error) => {
+		if (UNSUPPORTED.includes(error.code)) return { lines: [], dropped: 0 };
+		throw error;
+	});
+
+/** Strings are joined, as the pieces of a text. Any other value gets a line of its own. */
+export function outputPart({ values, earlier }) {
+	let text = "";
+	for (const value of values)
+		if (typeof value === "string") text += value;
+		else text += `${text && !text.endsWith("\n") ? "\n" : ""}${JSON.stringify(value)}\n`;
+	return tail(
+		"Output",
+		text,
+		earlier > 0 && counted(earlier, "earlier value is", "earlier values are"),
+	);
+}
+
+export function logsPart({ lines, dropped }) {
+	const hasRetries = lines.some((line) => line.attempt > 1);
+	const text = lines.map(({ time, attempt, level, logger, message }, at) => {
+		const heading = hasRetries && attempt !== lines[at - 1]?.attempt ? `Attempt ${attempt}\n` : "";
+		const clock = new Date(time).toLocaleTimeString([], { hour12: false });
+		return `${heading}${clock} ${level.toUpperCase()} ${logger} ${message}\n`;
+	});
+	return tail(
+		"Logs",
+		text.join(""),
+		dropped > 0 && counted(dropped, "earlier line is", "earlier lines are"),
+	);
+}
+
+/** A box that stays scrolled to the end of its text while that grows. */
+function tail(title, text, leftOut) {
+	if (!text && !leftOut) return null;
+	return h(
+		"section",
+		{ key: title, class: "block tail" },
+		h("h2", title),
+		leftOut && p(`${leftOut} not shown.`),
+		h("pre", { tabindex: "0" }, h("span", text)),
+	);
+}

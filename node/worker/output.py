@@ -1,0 +1,287 @@
+"""Sends the values that handlers emit, and the lines that they log, to the cluster in batches.
+
+A run has one batch of each kind in flight, and repeats it until a node has answered. Batches are
+numbered, so the cluster stores each value once. They use a connection of their own, which is opened
+when it is first needed, so that they delay no other task's outcome.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import logging
+import threading
+from collections import deque
+from collections.abc import Coroutine, Mapping
+from typing import Any, NamedTuple
+
+from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.cluster.state_machine.output.commands import (
+    BATCH_VALUES_MAX,
+    LOGS_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+)
+from quorate.cluster.state_machine.records.streams import VALUE_BYTES
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.errors import LeaseLost, RequestRefused, TaskUnknown
+from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.rotation import Rotation
+from quorate.node.logs import Rarely
+from quorate.node.worker.tasks import kept_with_size
+
+BATCH_BYTES_MAX = 256 << 10  # A larger value is sent alone.
+# While more than this is unsent, a handler that is not on the worker's event loop waits in `emit`.
+WAITING_BYTES_MAX = 256 << 10
+# A handler on the event loop cannot wait. Beyond this, its oldest unsent values are dropped.
+UNSENT_BYTES_MAX = 16 << 20
+_NUMBER_BYTES = 9  # `kept_with_size` does not measure integers.
+_LINE_BYTES = 24  # A line without its texts.
+_UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
+
+log = logging.getLogger(__name__)
+
+
+class _Kind(NamedTuple):
+    what: str
+    call: str
+    member: str
+    delay_seconds: float  # How long the first item waits for others.
+    pause_seconds: float  # The pause between two batches that are not full.
+    unsent_bytes_max: int
+
+
+_VALUES = _Kind("output", "emit", "values", 0, 0.02, UNSENT_BYTES_MAX)
+_LINES = _Kind("logs", "keep_logs", "lines", 0.25, 0.25, 2 * LOGS_BYTES_MAX)
+
+
+def emitted(value: Any) -> tuple[Any, int]:
+    """Return a copy of *value* as the cluster will store it, and the bytes that it takes there.
+
+    Raises:
+        TypeError, ValueError, OverflowError: the value cannot be serialized, or is too large.
+    """
+    copy, size = kept_with_size(value)
+    size = (size or _NUMBER_BYTES) + VALUE_BYTES
+    if size > OUTPUT_BYTES_MAX:
+        raise ValueError(f"the value takes {size:,} bytes, the limit is {OUTPUT_BYTES_MAX:,}")
+    return copy, size
+
+
+class OutputSender:
+    """A worker's connection for output and logs. Create it on the worker's event loop."""
+
+    def __init__(
+        self, urls: tuple[str, ...], credentials: Credentials, *, keeps_logs: bool
+    ) -> None:
+        self.keeps_logs = keeps_logs
+        self.loop = asyncio.get_running_loop()
+        self.thread = threading.get_ident()
+        self.lock = threading.RLock()  # Reentrant, because a finalizer may log at any time.
+        self.rarely = Rarely(log)
+        self.caller = Caller(
+            urls, Rotation(urls), patience_seconds=PATIENCE_SECONDS, credentials=credentials
+        )
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run *work* in the background, as no part of any run, until `close` at the latest."""
+        task = self.loop.create_task(work, context=contextvars.Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def close(self) -> None:
+        """Stop sending, and close the connection."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.caller.close()
+
+
+class RunOutput:
+    """What one run emits and logs. `emit` and `keep_line` can be called from any thread."""
+
+    __slots__ = ("_is_closed", "_lines", "_sender", "_task_id", "_token", "_values", "keeps_logs")
+
+    def __init__(self, sender: OutputSender, task_id: str, token: int) -> None:
+        self.keeps_logs = sender.keeps_logs
+        self._sender = sender
+        self._task_id = task_id
+        self._token = token
+        self._is_closed = False
+        # Each is created when it is first used, because most runs use neither.
+        self._values: _Batches | None = None
+        self._lines: _Batches | None = None
+
+    def emit(self, value: Any) -> None:
+        """Queue *value*. Off the event loop, wait while too much is unsent."""
+        copy, size = emitted(value)
+        with self._sender.lock:
+            if self._is_closed:
+                return
+            values = self._values = self._values or self._open(_VALUES)
+            values.add(copy, size)
+            if threading.get_ident() != self._sender.thread:
+                values.block_while_full()
+
+    def keep_line(self, line: Mapping[str, Any]) -> None:
+        """Queue a line of the logs. This never waits."""
+        size = _LINE_BYTES + len(f"{line['level']}{line['logger']}{line['message']}".encode())
+        with self._sender.lock:
+            if self._is_closed:
+                return
+            self._lines = self._lines or self._open(_LINES)
+            self._lines.add(line, size)
+
+    async def wait_while_full(self) -> None:
+        """Wait as `emit` does on a thread. The wait for a handler's process calls this."""
+        if self._values is not None:
+            await self._values.wait_while_full()
+
+    def close(self) -> asyncio.Task[str | None] | None:
+        """Take no more. If anything was queued, return the task that waits until it is stored.
+
+        That task's result says why the cluster has rejected the output, if it has.
+        """
+        with self._sender.lock:
+            self._is_closed = True
+        if self._values is None and self._lines is None:
+            return None
+        return self._sender.start(self._stored())
+
+    def discard(self) -> None:
+        """Take no more, and drop what is unsent, because the lease is lost."""
+        with self._sender.lock:
+            self._is_closed = True
+        for batches in filter(None, (self._values, self._lines)):
+            batches.discard()
+
+    def _open(self, kind: _Kind) -> _Batches:
+        return _Batches(self._sender, kind, self._task_id, self._token)
+
+    async def _stored(self) -> str | None:
+        await asyncio.gather(*(each.flush() for each in (self._values, self._lines) if each))
+        return self._values.rejection if self._values else None
+
+
+class _Batches:
+    """The unsent items of one kind of one run. The sender's lock guards them."""
+
+    def __init__(self, sender: OutputSender, kind: _Kind, task_id: str, token: int) -> None:
+        self.rejection: str | None = None
+        self._sender = sender
+        self._kind = kind
+        self._task_id = task_id
+        self._token = token
+        self._unsent: deque[tuple[Any, int]] = deque()
+        self._unsent_bytes = 0
+        self._offset = 0  # How many items were sent or dropped.
+        self._is_sending = False  # From the first item of a batch until nothing is left.
+        self._is_discarded = False
+        self._task: asyncio.Task[None] | None = None
+        # Both tell of fewer unsent items: the first the threads, and the second the event loop.
+        self._taken = threading.Condition(sender.lock)
+        self._changed = asyncio.Event()
+        self._hurry = asyncio.Event()
+
+    def add(self, item: Any, size: int) -> None:
+        """Queue an item. The caller must hold the lock."""
+        if self._is_discarded:
+            return
+        self._unsent.append((item, size))
+        self._unsent_bytes += size
+        while self._unsent_bytes > self._kind.unsent_bytes_max:
+            self._pop()
+        if not self._is_sending:
+            self._is_sending = True
+            with contextlib.suppress(RuntimeError):  # The event loop is closed.
+                self._sender.loop.call_soon_threadsafe(self._start, context=contextvars.Context())
+
+    def block_while_full(self) -> None:
+        self._taken.wait_for(lambda: self._unsent_bytes <= WAITING_BYTES_MAX)
+
+    async def wait_while_full(self) -> None:
+        while self._unsent_bytes > WAITING_BYTES_MAX:
+            await self._change()
+
+    async def flush(self) -> None:
+        """Send the rest without pauses, and wait until it is stored or discarded."""
+        self._hurry.set()
+        while self._is_sending and not self._is_discarded:
+            await self._change()
+
+    def discard(self) -> None:
+        with self._taken:
+            self._is_discarded = True
+            self._unsent.clear()
+            self._unsent_bytes = 0
+            self._taken.notify_all()
+        self._changed.set()
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _change(self) -> None:
+        self._changed.clear()
+        await self._changed.wait()
+
+    def _pop(self) -> Any:
+        item, size = self._unsent.popleft()
+        self._unsent_bytes -= size
+        self._offset += 1
+        return item
+
+    def _start(self) -> None:
+        if not self._is_discarded:
+            self._task = self._sender.start(self._send_all())
+
+    async def _send_all(self) -> None:
+        await self._pause(self._kind.delay_seconds)
+        try:
+            while (body := self._take()) is not None:
+                await self._send(body)
+                await self._pause(self._kind.pause_seconds)
+        except (LeaseLost, TaskUnknown):
+            self.discard()
+        except Exception as error:  # noqa: BLE001 - The run's outcome must not wait forever.
+            self._reject(error)
+
+    async def _pause(self, seconds: float) -> None:
+        is_full = len(self._unsent) >= BATCH_VALUES_MAX or self._unsent_bytes >= BATCH_BYTES_MAX
+        if seconds and not is_full:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._hurry.wait()
+
+    def _take(self) -> dict[str, Any] | None:
+        """Remove the next batch from the queue, and return its request. None if there is none."""
+        self._changed.set()
+        with self._taken:
+            offset, items, size = self._offset, [], 0
+            while self._unsent and len(items) < BATCH_VALUES_MAX:
+                size += self._unsent[0][1]
+                if items and size > BATCH_BYTES_MAX:
+                    break
+                items.append(self._pop())
+            self._is_sending = bool(items)
+            self._taken.notify_all()
+        body = {"id": self._task_id, "lease_token": self._token, "offset": offset}
+        return {**body, self._kind.member: items} if items else None
+
+    async def _send(self, body: Mapping[str, Any]) -> None:
+        while True:
+            try:
+                await self._sender.caller.call(self._kind.call, body)
+            except (NotCommitted, OutcomeUnknown) as error:
+                self._sender.rarely.warn(f"still trying to store a task's {self._kind.what}", error)
+            else:
+                return
+
+    def _reject(self, error: Exception) -> None:
+        what = self._kind.what
+        if isinstance(error, RequestRefused) and error.code in _UNSUPPORTED:
+            self._sender.rarely.warn(f"discarding {what}: upgrade the cluster to store it", error)
+        else:
+            self._sender.rarely.warn(f"the cluster rejected a task's {what}", error)
+            self.rejection = str(error)
+        self.discard()
