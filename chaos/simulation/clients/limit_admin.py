@@ -55,7 +55,7 @@ class LimitAdmin(Client):
             commands = SetLimit(name, self._limit()), SetQueue(queue, self._queue(queue))
             await self._send(self.dice.choice((*commands * 4, DeleteLimit(name))))
             if self.chosen_retries and self.knows(PAUSES_FROM):
-                await self._send(ResumeLimit(self.dice.choice(LIMITS), self.dice.choice(TENANTS)))
+                await self._send(ResumeLimit(LIMITS[0], self.dice.choice((None, *TENANTS))))
 
     async def _choose_names(self) -> None:
         while not self.knows(SCOPES_FROM):
