@@ -14,6 +14,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect
 
+from quorate import Retry
 from quorate.chaos.report import page as page_of
 from quorate.gateway import BlockingClient
 from quorate.gateway.client.blocking import Portal
@@ -80,6 +81,11 @@ def visit(browser: Browser) -> Iterator[OpenTab]:
 @task("refuse")
 def refuse(_context: Context, reason: str) -> None:
     raise ValueError(reason)
+
+
+@task(limits={"crm": 1})
+async def call_crm() -> None:
+    raise Retry("too many calls", after=600, counts=False, pause="crm")
 
 
 @task("answer")
@@ -405,6 +411,30 @@ def test_a_limit_is_created_and_says_why_a_task_waits(visit: OpenTab) -> None:
         expect(tab.get_by_role("row", name="openai")).to_contain_text("10 in 1 min")
         assert waiting.result(timeout=60) == "yes"
         assert client.limit("openai")["rate"] == {"count": 10, "seconds": 60, "burst": 1}
+        assert opened.errors == []
+
+
+def test_a_snoozed_task_and_its_paused_limit_say_so(visit: OpenTab) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        cluster.serve(call_crm)
+        client.set_limit("crm", concurrency=1, per="tenant")
+        snoozed = client.submit(call_crm.using(tenant="acme"))
+        child = client.submit("unserved", None, origin=snoozed.id)
+        opened = visit(cluster.url)
+
+        tab = opened.open(f"tasks/{snoozed.id}")
+        expect(tab.locator(".why")).to_contain_text("asked to run again later: too many calls")
+        tab.get_by_role("link", name="Tasks that it submitted").click()
+        tab.get_by_role("link", name="unserved").click()
+        expect(tab.locator("dl.facts")).to_contain_text(child.id)
+        tab.get_by_role("link", name=snoozed.id[-6:]).click()
+        expect(tab.locator("dl.facts")).to_contain_text(snoozed.id)
+
+        opened.open("limits")
+        expect(tab.get_by_role("row", name="crm")).to_contain_text("paused for 1 tenant: acme")
+        tab.get_by_role("button", name="Resume crm").click()
+        tab.get_by_role("dialog").get_by_role("button", name="Resume").click()
+        expect(tab.get_by_role("row", name="crm")).not_to_contain_text("paused")
         assert opened.errors == []
 
 

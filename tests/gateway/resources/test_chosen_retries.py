@@ -5,8 +5,11 @@ from datetime import datetime, timedelta
 import pytest
 import pytest_asyncio
 
+from quorate.cluster.snapshots.restore import read_backup
+from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.schema.timestamps import written
 from tests.gateway.calls import call
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -54,6 +57,20 @@ async def test_a_snooze_pauses_the_limit_of_its_tenant_until_it_is_resumed(clien
     assert (limit["paused_tenants"], limit["pauses"]) == ({"acme": task["retry_at"]}, 1)
     assert "has paused the limit" in (await client.task(other.id))["waiting_detail"]
     assert (await client.resume_limit(queue, tenant="acme"))["pauses"] == 0
+
+
+async def test_a_backup_and_the_metrics_have_the_pause(client, http, queue, tmp_path):
+    await client.set_limit(queue, concurrency=5)
+    lease = await leased(client, queue, limits={queue: 1})
+    await report(http, lease, "fail", error="429", retry_after=600, pause=queue)
+
+    async with http.get("/cluster/backup") as backup, http.get("/metrics") as metrics:
+        (tmp_path / "backup").write_bytes(await backup.read())
+        measured = await metrics.text()
+
+    restored = read_backup(tmp_path / "backup").machine.answer(GetLimit(queue))
+    assert written(restored.paused_until_ms) == (await client.task(lease["id"]))["retry_at"]
+    assert f'quorate_limit_pauses{{limit="{queue}"}} 1' in measured
 
 
 async def test_a_limit_of_other_tasks_is_refused_and_the_lease_goes_on(client, queue):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from quorate.gateway.client.blocking import BlockingClient
 from quorate.gateway.wire.frames import FRAME_BYTES_MAX
 from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.batches import BATCH_BYTES_MAX, batches, whole_tasks
@@ -138,6 +139,25 @@ def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: s
         ["weight", "1"],
     ]
     assert reset["settings"]["max_concurrency"] is None
+
+
+def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        quorate = Quorate(command_line, cluster.url)
+        client.set_limit("crm", concurrency=1)
+        origin = new_id()
+        child = client.submit("t", None, limits={"crm": 1}, origin=origin)
+        client.submit("other", None)
+        (lease,) = client.lease(client.register(types=["t"])["worker_id"], wait=10)
+        client.fail(child.id, lease["lease_token"], "429", retry_after=600, pause="crm")
+
+        listed = quorate.run("limits").stdout
+        (resumed,) = quorate.told("limits", "resume", "crm")
+        found = quorate.told("tasks", "--origin", origin)
+
+        assert f"until {client.task(child.id)['retry_at']}" in listed
+        assert resumed["paused_until"] is None
+        assert [task["id"] for task in found] == [child.id]
 
 
 def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
