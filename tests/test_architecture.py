@@ -66,6 +66,7 @@ SEAMS_OF_TIME = {
     "gateway/client/threads.py": "timers must run in tests that freeze the time",
     "gateway/schema/timestamps.py": "formats and parses timestamps; reads no clock",
     "node/local/demo.py": "prints how many seconds each step took",
+    "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "node/logs.py": "log lines say when",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",

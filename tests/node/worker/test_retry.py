@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import pytest_asyncio
 
-from quorate import Client, Context, Retry, TaskFailed
+from quorate import BlockingClient, Client, Context, Retry, TaskFailed
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.gateway.resources import task_options
@@ -127,6 +127,18 @@ async def test_under_older_rules_the_cluster_chooses_the_delay(tmp_path, caplog)
         assert (await retrying(old, failed))["attempts"] == 1
         assert (await snoozed.result(timeout=60))[:2] == [1, 2]
     assert "quorate cluster upgrade" in caplog.text
+
+
+def test_a_test_need_not_wait_for_a_snooze_and_its_pause(quorate_cluster):
+    quorate_cluster.serve(on_thread)
+    with BlockingClient(quorate_cluster.url) as client:
+        client.set_limit(crm.name, concurrency=5)
+    choice = {"after": 600, "counts": False, "pause": "crm"}
+    handle = on_thread.using(limits=[crm]).submit(2, choice)
+
+    quorate_cluster.run_until_idle()
+
+    assert handle.result(timeout=60)[:2] == [1, 3]
 
 
 @pytest.mark.parametrize(

@@ -87,6 +87,19 @@ def wire() -> Wire:
     return wire
 
 
+def test_a_retry_that_an_older_node_refuses_is_reported_as_a_plain_failure(wire: Wire) -> None:
+    wire.lease(1)
+    wire.actions()
+    wire.session.finished(1, Failed("Retry", choice={"retry_after": 30}))
+    assert wire.said() == [("fail", "t1", 1, "Retry", True, 30)]
+
+    wire.answer("fail", 422, {"code": "invalid"})
+    assert wire.said() == [("fail", "t1", 1, "Retry", True)]
+
+    wire.answer("fail", 422, {"code": "invalid"})
+    assert (wire.said(), wire.session.is_idle) == ([], True)
+
+
 def test_a_worker_registers_then_offers_its_slots() -> None:
     wire = Wire()
     assert wire.said() == []
