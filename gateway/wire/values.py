@@ -10,17 +10,22 @@ import json
 import re
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Iterator, Mapping, Set, ValuesView
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set, ValuesView
 from dataclasses import fields, is_dataclass
 from enum import Enum
+from functools import lru_cache, partial
+from operator import attrgetter
 from types import NoneType
-from typing import Any
+from typing import Any, NoReturn
 
 import msgpack
 
 _PLAIN = (NoneType, int, float, str, bytes, list, tuple, dict)  # What msgpack itself supports.
 _BYTES_TAG = re.compile(r"\$+bytes")
+
+
+class Ambiguous(ValueError):
+    """Text could mean several values."""
 
 
 def plain(value: object) -> Any:
@@ -65,39 +70,60 @@ def simplified(value: Any) -> Any:
         TypeError: there is no obvious form in JSON.
     """
     while not isinstance(value, _PLAIN):
-        value = _simpler(value)
+        value = _simplifier(value.__class__)(value)
     return value
 
 
-def _simpler(value: Any) -> Any:
-    if isinstance(value, Enum):
-        return value.value
-    # Sort the items, so that equal sets are always encoded the same way.
-    if isinstance(value, Set):
-        return sorted(value, key=lambda item: msgpack.packb(item, default=simplified))
-    if isinstance(value, deque | ValuesView | range):
-        return list(value)
-    if isinstance(value, Mapping):
-        return dict(value)
-    if _is_of_numpy(value):
-        return _without_numpy(value)
-    is_model = hasattr(type(value), "__pydantic_serializer__")
-    if is_dataclass(value) and not is_model and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in fields(value)}
+@lru_cache(maxsize=1024)
+def _simplifier(kind: type) -> Callable[[Any], Any]:
+    """The function that makes values of this class one step simpler."""
+    if issubclass(kind, Enum):
+        return attrgetter("value")
+    if issubclass(kind, Set):
+        return _sorted
+    if issubclass(kind, deque | ValuesView | range):
+        return list
+    if issubclass(kind, Mapping):
+        return dict
+    if _is_of_numpy(kind):
+        return _without_numpy
+    is_model = hasattr(kind, "__pydantic_serializer__")
+    if is_dataclass(kind) and not is_model:
+        names = [field.name for field in fields(kind)]
+        return lambda value: {name: getattr(value, name) for name in names}
     # Refuse iterators, because they may block and can be read only once. Refuse secrets, because
     # pydantic would replace them by asterisks.
-    if not isinstance(value, Iterator) and not hasattr(value, "get_secret_value"):
-        from quorate.gateway.wire.pydantic_types import dump_model, dump_simple  # noqa: PLC0415
+    if issubclass(kind, Iterator) or hasattr(kind, "get_secret_value"):
+        return _refuse
+    from quorate.gateway.wire.pydantic_types import dump_model, dump_simple  # noqa: PLC0415
 
-        with suppress(ValueError):
-            return dump_model(value) if is_model else dump_simple(value)
+    return partial(_dumped, dump_model if is_model else dump_simple)
+
+
+def _sorted(items: Set[Any]) -> list[Any]:
+    """Sort the items, so that equal sets are always encoded the same way."""
+    return sorted(items, key=partial(msgpack.packb, default=simplified))
+
+
+def _dumped(dump: Callable[[object], Any], value: object) -> Any:
+    try:
+        return dump(value)
+    except ValueError:
+        raise _refusal(value) from None
+
+
+def _refuse(value: object) -> NoReturn:
+    raise _refusal(value)
+
+
+def _refusal(value: object) -> TypeError:
     hint = ": make a list of it" if isinstance(value, Iterator | AsyncIterator) else ""
-    raise TypeError(f"{type(value).__qualname__!r} objects cannot be converted to JSON{hint}")
+    return TypeError(f"{type(value).__qualname__!r} objects cannot be converted to JSON{hint}")
 
 
-def _is_of_numpy(value: object) -> bool:
+def _is_of_numpy(kind: type) -> bool:
     numpy = sys.modules.get("numpy")  # Without an import of numpy, no numpy value can exist.
-    return numpy is not None and isinstance(value, numpy.generic | numpy.ndarray)
+    return numpy is not None and issubclass(kind, numpy.generic | numpy.ndarray)
 
 
 def _without_numpy(value: Any) -> Any:
@@ -106,7 +132,7 @@ def _without_numpy(value: Any) -> Any:
         value = value.astype(f"{value.dtype.kind}8[us]")
     simple = value.tolist()
     # `tolist` does not convert a longdouble.
-    return float(simple) if _is_of_numpy(simple) else simple
+    return float(simple) if _is_of_numpy(type(simple)) else simple
 
 
 def _tagged(value: object) -> dict[str, str]:
@@ -131,7 +157,7 @@ def _unescaped(members: dict[str, Any]) -> object:
 
 
 def _with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:
-    members = {_text_key(key): value for key, value in pairs}
+    members = {key if type(key) is str else _text_key(key): value for key, value in pairs}
     if len(members) < len(pairs):
         raise ValueError("two keys of a dict have the same text in JSON")
     return members

@@ -21,7 +21,6 @@ from typing import (
     is_typeddict,
 )
 
-from quorate.gateway.wire.annotations import annotations_of
 from quorate.node.worker.tasks import Handler
 
 _TEXT = "Hello World"
@@ -54,7 +53,7 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
     is_single = len(handler.parameters) == 1
     needed = [each.name for each in handler.parameters if is_single or each.default is each.empty]
     try:
-        hints = annotations_of(handler.name, handler.function)
+        hints = handler.annotations
         members = {name: _sample(hints[name].hint, _DEPTH_MAX) for name in needed}
         data = members[needed[0]] if is_single else members or None
         handler.read(handler.bind(data))

@@ -171,16 +171,16 @@ class Handler(Generic[P, R]):
     @property
     def returns(self) -> Annotation:
         """The annotated type of the result."""
-        return self._annotations["return"]
+        return self.annotations["return"]
 
     @cached_property
-    def _annotations(self) -> dict[str, Annotation]:
-        """The annotated type of each parameter.
+    def annotations(self) -> dict[str, Annotation]:
+        """The annotated type of each parameter that gets data, and of the result as `return`.
 
         The annotations are evaluated on first use, because the handler's module is still being
         imported when `@task` runs.
         """
-        return annotations_of(self.name, self.function)
+        return annotations_of(self.name, self.function, self.parameters)
 
     def encode(self, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Convert a call's arguments to the task's data. `bind` and `read` convert it back.
@@ -217,6 +217,8 @@ class Handler(Generic[P, R]):
         if len(self.parameters) == 1:
             if argument == ALL_ARGUMENTS and not self._takes_whole(payload):
                 return self._bind_members(payload)
+            if payload is None and argument is None and not self._required:
+                return {}  # The task has no data, so the parameter keeps its default.
             return {self.parameters[0].name: payload}
         if argument in self._names:
             return self._bind_members({argument: payload})
@@ -231,7 +233,7 @@ class Handler(Generic[P, R]):
         converted = {}
         for name, value in arguments.items():
             try:
-                converted[name] = self._annotations[name].read(value)
+                converted[name] = self.annotations[name].read(value)
             except Misfit as error:
                 raise NotStarted(f"{self.name}: {name} {error}") from error.__cause__
         return converted
@@ -274,7 +276,7 @@ class Handler(Generic[P, R]):
 
     def _written(self, name: str, value: Any) -> Any:
         try:
-            return self._annotations[name].write(value)
+            return self.annotations[name].write(value)
         except Misfit as error:
             raise TypeError(f"{self.name}: {name} {error}") from error
         except (TypeError, ValueError, OverflowError) as error:
@@ -306,7 +308,7 @@ class Handler(Generic[P, R]):
         (parameter,) = self.parameters
         if not payload or parameter.name in payload:
             return False
-        return may_be_object(self._annotations[parameter.name].hint)
+        return may_be_object(self.annotations[parameter.name].hint)
 
     def _by_name(self) -> list[inspect.Parameter]:
         keyword_only = inspect.Parameter.KEYWORD_ONLY
