@@ -11,7 +11,7 @@ import math
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from pathlib import Path
-from types import TracebackType
+from types import ModuleType, TracebackType
 from typing import Any, Self, TypeVar
 
 from aiohttp import web
@@ -34,7 +34,7 @@ from quorate.node.testing.history import History, SubmittedTask
 from quorate.node.testing.idleness import Idleness
 from quorate.node.testing.memory_host import MemoryHost
 from quorate.node.testing.raised import keep_exception, raised
-from quorate.node.worker.handlers import by_type, surroundings_in
+from quorate.node.worker.handlers import by_type, handlers_in, on_thread, surroundings_in
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.open_resources import Resources
 from quorate.node.worker.tasks import Handler
@@ -87,16 +87,18 @@ class MemoryCluster:
 
     def serve(
         self,
-        *handlers: Handler[..., Any],
+        *served: Handler[..., Any] | ModuleType,
         slots: int = 4,
         tags: Sequence[str] = (),
         name: str | None = None,
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] | None = None,
+        processes: bool = True,
     ) -> None:
-        """Start a worker for these handlers. It serves the default queue and the handlers' queues.
+        """Start a worker for these handlers, and for those of these modules.
 
-        Without a *name*, workers are called `worker1`, `worker2` and so on.
+        It serves the default queue and the handlers' queues. Without a *name*, workers are called
+        `worker1`, `worker2` and so on. Without *processes*, all plain handlers run on threads.
 
         The worker has the resources and the middleware of the handlers' modules. *resources* lists
         further ones, or maps resources to their replacements. *middleware* replaces the modules'.
@@ -112,7 +114,12 @@ class MemoryCluster:
             tags=tags,
             drain_seconds=DRAIN_SECONDS,
         )
-        found = surroundings_in((), by_type(handlers).values())
+        modules = [each for each in served if isinstance(each, ModuleType)]
+        named = [each for each in served if not isinstance(each, ModuleType)]
+        handlers = list(by_type([*named, *handlers_in(modules).values()]).values())
+        if not processes:
+            handlers = [on_thread(each) for each in handlers]
+        found = surroundings_in([each.__name__ for each in modules], handlers)
         chosen: Iterable[Any] = [*found.resources, *resources]
         if isinstance(resources, Mapping):
             chosen = {each: resources.get(each, each) for each in chosen}

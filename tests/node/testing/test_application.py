@@ -31,6 +31,25 @@ def test_resources_and_middleware_can_be_replaced(quorate_cluster):
     assert (shop.opened, shop.seen) == ([], ["other"])
 
 
+def test_a_module_can_be_served(quorate_cluster):
+    quorate_cluster.serve(shop)
+    shop.hand_on.submit()
+
+    quorate_cluster.run_until_idle()
+
+    (welcomed,) = quorate_cluster.submitted(shop.welcome)
+    assert welcomed.result == "ann by the real mailer"
+
+
+def test_a_process_s_handler_can_run_on_a_thread(quorate_cluster):
+    quorate_cluster.serve(shop.hand_on_from_process, processes=False)
+    shop.hand_on_from_process.submit()
+
+    quorate_cluster.run_until_idle()
+
+    assert shop.seen == [shop.hand_on_from_process.name]
+
+
 def test_a_task_has_its_origin_whichever_client_submits_it(quorate_cluster):
     quorate_cluster.serve(shop.with_own_client)
     handle = shop.with_own_client.submit(quorate_cluster.url)

@@ -63,6 +63,22 @@ def test_run_until_idle_skips_chosen_delays_and_pauses(quorate_cluster):
     assert handle.result(timeout=0) == 4
 
 
+def test_the_output_is_that_of_the_last_run(quorate_cluster):
+    @task("spell")
+    def spell(context):
+        context.emit(context.attempt)
+        if context.attempt == 1:
+            raise Retry(after=HOUR)
+        context.emit("end")
+
+    quorate_cluster.serve(spell)
+    handle = spell.submit()
+
+    quorate_cluster.run_until_idle()
+
+    assert list(handle.output()) == [2, "end"]
+
+
 def test_advance_ends_a_pause_on_time(quorate_cluster):
     quorate_cluster.serve(sync)
     sync.submit(refusals=1)
