@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import re
+import runpy
+import subprocess
+import sys
 import zlib
+from pathlib import Path
 
 import pytest
 
 from examples import images
-from quorate.gateway import BlockingClient
 from quorate.node import Context, GiveUp
 from quorate.node.testing.cluster import MemoryCluster
+
+ROOT = Path(__file__).resolve().parents[1]
 
 
 async def test_the_program_of_thumbnails_runs(
@@ -17,7 +23,7 @@ async def test_the_program_of_thumbnails_runs(
 ) -> None:
     quorate_cluster.serve(images.thumbnail)
 
-    await images.main([quorate_cluster.url])
+    await images.main()
 
     first, second = capsys.readouterr().out.splitlines()
     assert first.startswith("100 thumbnails, ")
@@ -35,7 +41,33 @@ def test_its_handler_is_tested_without_a_cluster() -> None:
 def test_its_handler_runs_from_a_program_without_a_loop(quorate_cluster: MemoryCluster) -> None:
     quorate_cluster.serve(images.thumbnail)
 
-    with BlockingClient(quorate_cluster.url) as client:
-        made = client.submit(images.thumbnail, bytes(64), width_px=8).result(timeout=10)
+    made = images.thumbnail.submit(bytes(64), width_px=8).result(timeout=10)
 
     assert zlib.decompress(made) == bytes(4)
+
+
+def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
+    readme = (ROOT / "README.md").read_text()
+    program = tmp_path / "my_tasks.py"
+    program.write_text(snippets(readme)[0])
+    greet = runpy.run_path(str(program), run_name="my_tasks")["greet"]
+    quorate_cluster.serve(greet)
+
+    environment = {"QUORATE_URL": quorate_cluster.url}
+    printed = subprocess.check_output([sys.executable, program], env=environment, text=True)
+
+    assert printed == "Hello World\n"
+    assert '{"type": "my_tasks.greet"' in readme
+
+
+def test_the_guide_quotes_the_application():
+    source = (ROOT / "examples/newsletter/tasks.py").read_text()
+
+    quoted = "".join(snippets((ROOT / "docs/example.md").read_text())).splitlines()
+
+    assert quoted
+    assert [line for line in quoted if line not in source] == []
+
+
+def snippets(page):
+    return re.findall(r"```python\n(.*?)```", page, re.DOTALL)
