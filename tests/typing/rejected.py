@@ -12,6 +12,8 @@ async def submitting(client: Client) -> None:
     await client.submit(resize, 3)  # E: call-overload
     await client.submit(resize, "http://a", "200")  # E: call-overload
     await client.submit(resize, "http://a", width=200)  # E: call-arg
+    resize.submit("http://a", "200")  # E: arg-type
+    await resize.asubmit("http://a", width=200)  # E: call-arg
     await client.submit(add, ["1"])  # E: call-overload
     await client.submit(tick, None)  # E: call-overload
     await client.submit(Context())  # E: call-overload
@@ -32,7 +34,7 @@ async def submitting_by_type(client: Client) -> None:
 async def controlling_the_flow(client: Client) -> None:
     await client.submit("any", unique="always")  # E: call-overload
     await client.submit("any", key_on_failure="stop")  # E: call-overload
-    await client.submit("any", limits=[1])  # E: call-overload
+    await client.submit("any", limits=[1])  # E: list-item
     add.using(tenant=5)  # E: arg-type
     await client.set_queue("q", concurrency=5)  # E: call-arg
     await client.set_queue("q", rate={"count": 1})  # E: arg-type
