@@ -105,12 +105,7 @@ def configure_logging(process_name: str, *, level: str = "info") -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     handler = logging.StreamHandler(sys.stderr)
-    if _wants_json():
-        handler.setFormatter(JsonFormatter(process_name))
-    elif is_on_terminal():
-        handler.setFormatter(TerminalFormatter())
-    else:
-        handler.setFormatter(LineFormatter(process_name))
+    handler.setFormatter(formatter_for(process_name))
     handler.addFilter(partial(_is_not_printed, handler))
     _basic_config(handlers=[handler], level=level.upper(), force=True)
     # Python's function does nothing once the root logger has a handler, such as this one.
@@ -118,6 +113,13 @@ def configure_logging(process_name: str, *, level: str = "info") -> None:
     # Turn off the access log, because a line per request would drown out all other messages. The
     # gateway's metrics cover requests instead.
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
+
+
+def formatter_for(process_name: str) -> logging.Formatter:
+    """Return the formatter that suits this process's standard error and `QUORATE_LOG`."""
+    if _wants_json():
+        return JsonFormatter(process_name)
+    return TerminalFormatter() if is_on_terminal() else LineFormatter(process_name)
 
 
 def is_on_terminal() -> bool:
@@ -219,7 +221,9 @@ def _ids_of(record: logging.LogRecord) -> dict[str, object]:
 
 def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:
     """The exception, whose text may come with the record, and the stack of `stack_info=True`."""
-    raised = record.exc_text or (record.exc_info and formatter.formatException(record.exc_info))
+    raised = record.exc_text
+    if record.exc_info and not raised:
+        raised = formatter.formatException(record.exc_info)
     return "\n".join(filter(None, (raised, record.stack_info)))
 
 

@@ -48,6 +48,7 @@ SEAMS = {
     "docker": {"chaos/targets/engine.py"},
     "pydantic": {"gateway/wire/pydantic_types.py"},
     "opentelemetry": {f"gateway/tracing/{name}.py" for name in ("export", "provider", "spans")},
+    "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
     "sqlalchemy": set(),  # Likewise `quorate.sqlalchemy`.
 }

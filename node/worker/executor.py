@@ -10,7 +10,7 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -108,9 +108,7 @@ class HandlerRun:
             return
         handler, context = self._handler, self.context
         enter = partial(entered, self._middleware, context)
-        call = partial(
-            _call, handler, context, self._payload, self._argument, self._processes, self._output
-        )
+        call = partial(_call, handler, context, self._payload, self._argument, self._in_process)
         if handler.in_process or handler.is_async:
             work = on_loop(enter, call, context.cancelled)
             self._follow(self._loop.create_task(work, context=self._variables))
@@ -156,6 +154,15 @@ class HandlerRun:
             work.get_coro().close()
         work.cancel()
         await asyncio.wait([work], timeout=END_SECONDS)
+
+    def _in_process(self, arguments: dict[str, Any]) -> Awaitable[Any]:
+        return self._processes.run(
+            self._handler,
+            self.context,
+            arguments,
+            self._output,
+            timeout_seconds=self._timeout_seconds,
+        )
 
     def _follow(self, work: asyncio.Future[Any]) -> None:
         self._work = work
@@ -210,7 +217,7 @@ class HandlerRun:
         probably wrong, and the task fails without another retry, so that the sender soon notices
         the mistake.
         """
-        if failed.started or self._argument is not None:
+        if failed.started or failed.is_returned or self._argument is not None:
             return failed
         if self._failed_starts + 1 < UNCHECKED_STARTS_MAX:
             return failed
@@ -230,7 +237,9 @@ class HandlerRun:
         context = self.context
         task = f"task {context.task_id} of type {context.type}"
         raised = f"{task} failed in attempt {context.attempt}"
-        if not failed.started:
+        if failed.is_returned:
+            log.info("%s returns to its queue: %s", task, failed.error)
+        elif not failed.started:
             log.warning("%s could not be started and is tried again: %s", task, failed.error)
         elif isinstance(error, Retry) and not context.is_last_attempt:
             log.warning("%s: %s", raised, failed.error)
@@ -274,13 +283,12 @@ def _call(
     context: Context,
     payload: Any,
     argument: str | None,
-    processes: Processes,
-    output: RunOutput | None,
+    in_process: Callable[[dict[str, Any]], Awaitable[Any]],
 ) -> Any:
     """Call the handler with the task's data. The result is awaitable unless it runs on a thread."""
     arguments = handler.bind(payload, argument)
     if handler.in_process:  # The handler's process converts its arguments itself.
-        return processes.run(handler, context, arguments, output)
+        return in_process(arguments)
     return handler.call(context, arguments)
 
 

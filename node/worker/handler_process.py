@@ -7,13 +7,14 @@ closes. The worker stops a task by killing this process, which then cannot close
 from __future__ import annotations
 
 import contextvars
+import inspect
 import logging
 import os
 import socket
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
@@ -39,9 +40,10 @@ from quorate.node.worker.outcomes import (
     failure,
 )
 from quorate.node.worker.output import emitted
-from quorate.node.worker.process_pool import ProcessSetup
+from quorate.node.worker.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.run_logs import mark_records
+from quorate.node.worker.sentry_scopes import in_own_scopes
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
 
@@ -64,17 +66,32 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)
         messages = _messages(connection)
-        setup: ProcessSetup = next(messages, {})
+        setup: ProcessSetup = next(messages, ProcessSetup())
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
+                if fields is None:
+                    _prepare((module, name), setup, resources)
+                    _Reporter(connection, lock, None).say("ready")
+                    continue
                 reporter = _Reporter(connection, lock, fields["lease_token"])
+                reporter.say("begun")
                 trace = fields.pop("trace", None)
                 context = reporter.context(fields, resources)
-                around: list[Middleware[Context]] = [partial(continued, trace)]
+                around: list[Middleware[Context]] = [partial(continued, trace), in_own_scopes]
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)
                 reporter.finish(_run((module, name), context, arguments, setup, around))
+
+
+def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any], Any]) -> None:
+    """Import a handler, and open the resources that its code names, before a timeout begins."""
+    # The run repeats what fails here, and reports the error.
+    with suppress(BaseException):
+        handler = _load(place, setup)[0]
+        for value in inspect.getclosurevars(inspect.unwrap(handler.function)).globals.values():
+            if type(value) is Resource:
+                _ = resources[value]
 
 
 def _messages(connection: socket.socket) -> Iterator[Any]:
@@ -92,7 +109,7 @@ class _Reporter:
     from being mixed.
     """
 
-    def __init__(self, connection: socket.socket, lock: threading.Lock, token: int) -> None:
+    def __init__(self, connection: socket.socket, lock: threading.Lock, token: int | None) -> None:
         self._connection = connection
         self._lock = lock
         self._token = token
@@ -112,6 +129,10 @@ class _Reporter:
     def keep_logs(self, _context: Context) -> None:
         """A middleware: send the lines that the run logs."""
         keep_logs(partial(self._send, "line"))
+
+    def say(self, state: str) -> None:
+        """Say that the process is `ready` for a handler, or has `begun` a run."""
+        self._send(state)
 
     def finish(self, outcome: Outcome) -> None:
         """Send the outcome of the run."""
@@ -135,7 +156,7 @@ class _Reporter:
 
 
 def _run(
-    place: tuple[str, str],
+    place: Place,
     context: Context,
     arguments: dict[str, Any],
     setup: ProcessSetup,
@@ -143,8 +164,7 @@ def _run(
 ) -> Outcome:
     try:
         # Import outside the run, so that later runs inherit the context variables that modules set.
-        handler = _find(*place)
-        own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
+        handler, own = _load(place, setup)
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
@@ -168,6 +188,14 @@ def _call(
             return Completed(handler.call(context, arguments))
         except SystemExit as error:
             raise exited(error) from error
+
+
+def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Middleware[Context]]]:
+    """Import the handler and the program's middleware."""
+    for module in setup.get("modules", ()):
+        import_module(module)
+    own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
+    return _find(*place), own
 
 
 def _find(module: str, name: str) -> Handler[..., Any]:

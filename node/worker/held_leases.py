@@ -370,7 +370,7 @@ class HeldLeases:
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result
-        elif outcome is None or (outcome.interrupted and self.is_draining):
+        elif outcome is None or outcome.is_returned or (outcome.interrupted and self.is_draining):
             name = "release"  # The task has not run, or the shutdown caused its failure.
         else:
             name = "fail"

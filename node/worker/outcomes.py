@@ -53,6 +53,7 @@ class Failed:
     interrupted: bool = False
     exception: Description | None = field(default=None, compare=False)
     choice: dict[str, Any] | None = None
+    is_returned: bool = False  # Whether to give the task back, as if it had never been leased.
 
     @property
     def is_snooze(self) -> bool:
@@ -101,6 +102,10 @@ class ProcessFailedError(Exception):
         self.interrupted = interrupted
 
 
+class ProcessNotReady(NotStarted):
+    """No process was ready for the handler in time. The task returns to its queue at once."""
+
+
 class UnreportableError(GiveUp):
     """The handler's result cannot be sent. Another attempt would not help."""
 
@@ -119,7 +124,7 @@ def failure(error: BaseException) -> Failed:
     message = message_of(error)
     text = message if is_bare else f"{type(error).__name__}: {message}"
     if isinstance(error, NotStarted):
-        return Failed(_bounded(text), started=False)
+        return Failed(_bounded(text), started=False, is_returned=isinstance(error, ProcessNotReady))
     if isinstance(error, UnreportableError):
         return Failed(_bounded(text), retry=False)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say

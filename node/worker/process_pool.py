@@ -1,6 +1,8 @@
 """A pool of processes for handlers made with `process=True`, started on demand and reused.
 
-To stop a handler, its process is killed together with its child processes.
+To stop a handler, its process is killed together with its child processes. No task pays for the
+pool's own troubles: neither for a process that died earlier, nor for the time that one needs to
+start.
 """
 
 from __future__ import annotations
@@ -13,7 +15,6 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self, TypedDict
 
@@ -25,13 +26,17 @@ from quorate.gateway.tracing.active import carried
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.outcomes import ProcessFailedError, is_stopped
+from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, is_stopped
 from quorate.node.worker.output import RunOutput
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.
+# The share of a task's timeout that the start of a process may use. After a longer start, the task
+# returns to its queue, and gets its whole timeout with its next lease.
+START_SHARE_MAX = 0.1
+STUCK_SECONDS = 600.0  # A process that starts for longer is killed when a run is stopped.
 _CHUNK_BYTES = 256 * 1024
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
@@ -43,11 +48,14 @@ _BOOT = (
 
 log = logging.getLogger(__name__)
 
+Place = tuple[str, str]  # A module, and a name in it.
+
 
 class ProcessSetup(TypedDict, total=False):
     """What a handler's process must know of its worker. It is the first message that it gets."""
 
-    middleware: list[tuple[str, str]]  # The module and the name of each.
+    modules: list[str]  # To import besides those of the handlers and the middleware.
+    middleware: list[Place]
     replaced: list[str]  # The names of the resources that the worker replaces.
     keeps_logs: bool
 
@@ -84,13 +92,16 @@ class Processes:
         context: Context,
         arguments: dict[str, Any],
         output: RunOutput | None = None,
+        *,
+        timeout_seconds: float | None = None,
     ) -> Any:
         """Run the handler and return its result. Cancelling this kills the process.
 
         Raises:
             GiveUp: the handler raised it, or cannot run in a process at all.
             Retry: the handler raised it.
-            NotStarted: the process found no such handler, or one with other parameters.
+            NotStarted: no process could be started, or it has no handler for these arguments.
+            ProcessNotReady: starting a process takes too much of the task's *timeout_seconds*.
             ProcessFailedError: the handler raised an exception, or its process died.
         """
         module = handler.function.__module__
@@ -99,25 +110,41 @@ class Processes:
                 f"the handler of {handler.name!r} is in the main module, which handler"
                 " processes cannot import: move it to another module"
             )
-        process = self._idle.pop() if self._idle else await _Process.start(self._name, self._setup)
-        try:
-            result = await process.run(
-                (module, handler.function.__qualname__), context, arguments, output
-            )
-        except BaseException:
-            if process.is_idle and not self._is_closed:
-                self._keep(process)
-            else:
-                await asyncio.shield(process.kill())
-            raise
-        self._keep(process)
-        return result
+        place = (module, handler.function.__qualname__)
+        while True:
+            process = self._take(place) or await _Process.start(self._name, self._setup)
+            has_run = process.runs > 0
+            try:
+                if not process.is_ready_for(place):
+                    await _prepare(process, place, timeout_seconds)
+                result = await process.run(place, context, arguments, output)
+            except _DiedBeforeRun as error:
+                if not has_run:
+                    raise NotStarted(str(error)) from None
+                log.warning("replacing idle handler process %d: %s", process.pid, error)
+                continue
+            except BaseException:
+                if process.is_idle and not process.is_stuck and not self._is_closed:
+                    self._keep(process)
+                else:
+                    await asyncio.shield(process.kill())
+                raise
+            self._keep(process)
+            return result
 
     async def close(self) -> None:
         """Stop the idle processes. Call this only after all runs have ended."""
         self._is_closed = True
         await asyncio.gather(*self._ending, *(process.end() for process in self._idle))
         self._idle.clear()
+
+    def _take(self, place: Place) -> _Process | None:
+        """Take the idle process that can run the handler soonest, if there is any."""
+        if not self._idle:
+            return None
+        if not self._idle[-1].is_ready_for(place):
+            self._idle.sort(key=lambda each: (each.is_ready_for(place), place in each.places))
+        return self._idle.pop()
 
     def _keep(self, process: _Process) -> None:
         """Keep *process* for the next run, or end it in the background if it reached a limit."""
@@ -133,11 +160,30 @@ class Processes:
     def _why_replace(self, process: _Process) -> str | None:
         if self._runs_max is not None and process.runs >= self._runs_max:
             return f"{process.runs} runs"
-        if self._memory_bytes_max is not None:
+        if self._memory_bytes_max is not None and process.runs > 0:
             used = resident_bytes(process.pid)
             if used > self._memory_bytes_max:
                 return f"a run that left the process with {used:,} bytes of memory"
         return None
+
+
+async def _prepare(process: _Process, place: Place, timeout_seconds: float | None) -> None:
+    """Wait until *process* is ready for a handler, unless the task would pay for the wait."""
+    if timeout_seconds is None or process.is_stuck:
+        await process.prepare(place)
+        return
+    loop = asyncio.get_running_loop()
+    affordable_until = loop.time() + timeout_seconds * START_SHARE_MAX
+    # Keep the task for a while anyway, because it would otherwise come back again and again.
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_seconds / 2):
+            await process.prepare(place)
+    if loop.time() > affordable_until or not process.is_ready_for(place):
+        raise ProcessNotReady("the start of its process would count towards its timeout")
+
+
+class _DiedBeforeRun(Exception):
+    """The process died before it began to run the task. The message says how."""
 
 
 class _Process:
@@ -150,7 +196,10 @@ class _Process:
         writer: asyncio.StreamWriter,
     ) -> None:
         self.is_idle = True  # Whether the process can run another task.
-        self.runs = 0
+        self.runs = 0  # How many runs the process has begun.
+        self.places: set[Place] = set()  # The handlers that it was asked to prepare for.
+        self._preparing: list[float] = []  # When each unanswered request to prepare was sent.
+        self._has_begun = False  # Whether it has begun the current run.
         self.pid = process.pid
         self._process = process
         self._exited = asyncio.create_task(self._wait())
@@ -175,33 +224,53 @@ class _Process:
                 )
             except OSError as error:
                 ours.close()
-                raise ProcessFailedError(f"cannot start a process: {error}") from error
+                raise NotStarted(f"cannot start a process: {error}") from error
         reader, writer = await asyncio.open_unix_connection(sock=ours)
         writer.write(msgpack.packb(setup))
         return cls(process, reader, writer)
 
+    @property
+    def is_stuck(self) -> bool:
+        """Whether the process has been preparing for so long that it may never finish."""
+        now = asyncio.get_running_loop().time()
+        return bool(self._preparing) and now - self._preparing[0] > STUCK_SECONDS
+
+    def is_ready_for(self, place: Place) -> bool:
+        """Whether the process would begin a run of this handler at once."""
+        return place in self.places and not self._preparing
+
+    async def prepare(self, place: Place) -> None:
+        """Let the process import the handler. If this is cancelled, a later call waits on."""
+        self._has_begun = False
+        if place not in self.places:
+            self.places.add(place)
+            self._preparing.append(asyncio.get_running_loop().time())
+            self._send(*place, None, None)
+        while self._preparing:
+            if (await self._next())[1] == "ready":
+                del self._preparing[0]
+
     async def run(
         self,
-        place: Sequence[str],
+        place: Place,
         context: Context,
         arguments: dict[str, Any],
         output: RunOutput | None,
     ) -> Any:
-        """Run a handler in the process and return its result.
-
-        *place* is the handler's module and name.
-        """
-        self.is_idle = False
-        self.runs += 1
+        """Run a handler in the process and return its result."""
+        self.is_idle = self._has_begun = False
         fields = _fields_of(context)
         if trace := carried():
             fields["trace"] = trace
-        self._writer.write(msgpack.packb((*place, fields, arguments)))
+        self._send(*place, fields, arguments)
         while True:
             token, kind, *values = await self._next()
             if token != context.lease_token:
                 continue  # A thread or child process of an earlier handler sent this message.
-            if not await _pass_on(kind, values[0], context, output):
+            if kind == "begun":
+                self._has_begun = True
+                self.runs += 1
+            elif not await _pass_on(kind, values[0], context, output):
                 break
         self.is_idle = True
         if kind == "completed":
@@ -220,7 +289,7 @@ class _Process:
         """Kill the process and its child processes, wait for it, and return its exit status."""
         if self._process.returncode is None:
             self._kill_group()
-        status = await self._exited
+        status = await asyncio.shield(self._exited)
         self._writer.close()
         return status
 
@@ -243,9 +312,17 @@ class _Process:
         that the process has exited.
         """
         status = await self._process.wait()
-        if not self.is_idle:
+        if not self.is_idle or self._preparing:
             self._kill_group()
         return status
+
+    def _send(self, *message: Any) -> None:
+        # Reading would not show the exit if a child of an earlier handler still has the socket.
+        if self._process.returncode is not None:
+            self._writer.close()
+            raise _DiedBeforeRun(_exit_reason(self._process.returncode, "began"))
+        if not self._writer.is_closing():
+            self._writer.write(msgpack.packb(message))
 
     def _kill_group(self) -> None:
         with contextlib.suppress(ProcessLookupError):
@@ -255,7 +332,7 @@ class _Process:
         """Return the next message from the process.
 
         Raises:
-            ProcessFailedError: the process exited first.
+            ProcessFailedError, _DiedBeforeRun: the process exited first.
         """
         while True:
             for message in self._unpacker:
@@ -263,7 +340,10 @@ class _Process:
             chunk = await self._read()
             if not chunk:
                 status = await self.kill()
-                raise ProcessFailedError(_exit_reason(status), interrupted=is_stopped(status))
+                if not self._has_begun:
+                    raise _DiedBeforeRun(_exit_reason(status, "began"))
+                reason = _exit_reason(status, "returned")
+                raise ProcessFailedError(reason, interrupted=is_stopped(status))
             self._unpacker.feed(chunk)
 
     async def _read(self) -> bytes:
@@ -320,7 +400,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
     }
 
 
-def _exit_reason(status: int) -> str:
+def _exit_reason(status: int, before: str) -> str:
     if status >= 0:
-        return f"the handler's process exited with status {status} before the handler returned"
+        return f"the handler's process exited with status {status} before the handler {before}"
     return f"the handler's process was killed by {signal.Signals(-status).name}"

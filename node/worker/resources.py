@@ -9,7 +9,6 @@ import inspect
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from functools import update_wrapper
 from typing import Any, Generic, Protocol, Self, TypeVar, overload
 
 T = TypeVar("T")
@@ -38,7 +37,7 @@ class Resource(Generic[T_co]):
         except TypeError:
             raise TypeError(f"the resource {self.name} must not need arguments") from None
         self.function = function
-        update_wrapper(self, function, updated=())
+        self.__doc__ = function.__doc__
 
     def __repr__(self) -> str:
         return f"<resource {self.name}>"

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.gateway.client.current_run import current_run, log_fields
-from quorate.node.logs import TASK_FIELDS, LineFormatter, may_block
+from quorate.node.logs import TASK_FIELDS, formatter_for, may_block
 from quorate.node.terminal import echo
 from quorate.node.worker.context import Context
 from quorate.node.worker.exceptions import RaisedInProcess
@@ -121,8 +121,9 @@ def _guarded(handle: _Job, record: logging.LogRecord) -> None:
         handle()
     except (Exception, SystemExit) as error:  # noqa: BLE001 - The user's code may raise any error.
         with contextlib.suppress(Exception):
-            line = LineFormatter("-").format(record)
-            echo(f"a log handler raised {error!r} for this record: {line}", err=True)
+            message = f"a log handler raised {error!r} for the next record"
+            note = log.makeRecord(log.name, logging.ERROR, __file__, 0, message, (), None)
+            echo("\n".join(map(formatter_for("worker").format, (note, record))), err=True)
 
 
 def _work_off(backlog: queue.SimpleQueue[_Job | None]) -> None:

@@ -22,6 +22,7 @@ from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.defaults import cluster_of_worker
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.middleware import Middleware
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.wire.frames import Pushed
 from quorate.gateway.wire.ids import new_id
@@ -32,6 +33,7 @@ from quorate.node.signals import stop_signal
 from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.blocked_runs import BlockedRuns
 from quorate.node.worker.connection import WorkerConnection
+from quorate.node.worker.context import Context
 from quorate.node.worker.declared import limits_in
 from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
@@ -44,6 +46,7 @@ from quorate.node.worker.outcomes import Failed, Outcome
 from quorate.node.worker.output import OutputSender, RunOutput
 from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.run_logs import log_end, mark_records
+from quorate.node.worker.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.node.worker.session import Session
 from quorate.node.worker.tasks import Handler, options_of, queues_of
 from quorate.node.worker.traces import traced
@@ -145,6 +148,7 @@ class TaskWorker:
         if not any(each.in_process for each in self._handlers.values()):
             return {}
         return {
+            "modules": modules_that_set_up(),
             "middleware": [each.place() for each in self._own_middleware],
             "replaced": self._resources.replaced,
             "keeps_logs": self._settings.keep_logs,
@@ -184,8 +188,15 @@ class TaskWorker:
         mark_records()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
-        self._process_middleware = (traced, Waiting(self._settings.slots).watch)
-        self._middleware = (*self._process_middleware, *self._own_middleware)
+        self._process_middleware: Sequence[Middleware[Context]] = (
+            traced,
+            Waiting(self._settings.slots).watch,
+            in_own_scopes,
+        )
+        self._middleware: Sequence[Middleware[Context]] = (
+            *self._process_middleware,
+            *self._own_middleware,
+        )
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
         with cluster_of_worker(self._urls, self._credentials):

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import os
+import signal
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from quorate import Client
 from quorate.cluster.errors import ConfigurationError
 from quorate.node.local.cluster import wait_until
-from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.outcomes import ProcessFailedError
 from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.tasks import task
@@ -31,6 +35,7 @@ from tests.node.worker.process_handlers import (
     vanishes,
     where,
 )
+from tests.node.working import working
 
 
 @contextlib.asynccontextmanager
@@ -187,3 +192,66 @@ def _is_running(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
     except FileNotFoundError:
         return False
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+async def test_an_idle_process_that_died_is_replaced_and_fails_no_run(is_noticed):
+    async def reaped():
+        return not await asyncio.to_thread(Path(f"/proc/{dead}").exists)
+
+    async with processes() as pool:
+        dead = await pool.run(where, Context(), {"_data": None})
+        os.kill(dead, signal.SIGKILL)
+        if is_noticed:
+            await wait_until(reaped, what="the process to be gone", timeout_seconds=20)
+
+        assert await pool.run(where, Context(), {"_data": None}) != dead
+
+
+@pytest.mark.parametrize(
+    ("program", "reason"),
+    [("/nowhere/python", "cannot start a process"), ("false", "status 1 before the handler began")],
+)
+async def test_a_process_that_does_not_start_costs_no_attempt(monkeypatch, program, reason):
+    monkeypatch.setattr(sys, "executable", program)
+
+    async with processes() as pool:
+        with pytest.raises(NotStarted, match=reason):
+            await pool.run(where, Context(), {"_data": None})
+
+
+SLOW_TO_START = """
+import os, time
+from quorate import resource, task
+
+@resource
+def model():
+    while not os.path.exists(__file__ + ".loaded"):
+        time.sleep(0.01)
+    yield "weights"
+
+@task("predict", process=True, timeout=2, max_attempts=1)
+def predict(context):
+    return context.get(model)
+"""
+
+
+@pytest.mark.slow
+async def test_the_start_of_a_process_does_not_count_towards_a_timeout(
+    quorate_cluster, tmp_path, monkeypatch
+):
+    (tmp_path / "slow_to_start.py").write_text(SLOW_TO_START)
+    monkeypatch.syspath_prepend(tmp_path)
+    predict = importlib.import_module("slow_to_start").predict
+
+    async def waited_for_a_whole_timeout():
+        task = await handle.task()
+        return task["deliveries"] > 3 or task["status"] == "failed"
+
+    async with Client(quorate_cluster.url) as client, working(quorate_cluster.url, predict):
+        handle = await client.submit(predict)
+        await wait_until(waited_for_a_whole_timeout, what="four leases", timeout_seconds=30)
+        (tmp_path / "slow_to_start.py.loaded").touch()
+        ended = await handle.ended(timeout=60)
+
+    assert (ended["result"], ended["attempts"]) == ("weights", 0)

@@ -198,7 +198,7 @@ def test_a_worker_finds_what_its_modules_and_those_of_its_handlers_have_or_offer
 
     found = surroundings_in(names, load_handlers(names).values())
 
-    assert found == ([database, pool, relay.offered], [translate])
+    assert (found.resources, found.middleware) == ([database, pool, relay.offered], [translate])
 
 
 async def test_middleware_cannot_suppress_an_exception_or_hide_it_from_other_middleware():

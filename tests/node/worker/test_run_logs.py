@@ -9,6 +9,7 @@ import logging
 import math
 import os
 import re
+import sqlite3
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -142,7 +143,9 @@ async def test_a_log_handler_that_raises_hides_no_failure(quorate_cluster, capsy
         logging.getLogger("quorate.node.worker").removeHandler(table)
 
     assert ended["error"] == "ValueError: declined"
-    assert re.search("raised OSError.'no table'.*ValueError: declined", capsys.readouterr().err)
+    assert re.search(
+        "raised OSError.'no table'.*\\n.*ValueError: declined", capsys.readouterr().err
+    )
 
 
 @pytest.mark.parametrize(
@@ -167,18 +170,20 @@ def test_the_logging_of_a_module_applies_and_prints_each_line_once(
     assert re.fullmatch(f"{line}\n", done.stderr)
 
 
+# Django refuses to use its database on an event loop.
 TABLE = """
-import asyncio
+import django
+from django.conf import settings
+from django.db import connection
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}})
+django.setup()
 
 class Table(logging.Handler):
     def emit(self, record):
-        try:
-            asyncio.get_running_loop()
-        except RuntimeError:
-            with open("table", "a") as table:
-                print(record.task_id, file=table)
-        else:
-            raise RuntimeError("not on an event loop")
+        with connection.cursor() as cursor:
+            cursor.execute("create table if not exists errors (task_id)")
+            cursor.execute("insert into errors values (%s)", [record.task_id])
 
 logging.root.addHandler(Table(logging.ERROR))
 """
@@ -193,14 +198,17 @@ def test_json_lines_and_log_handlers_know_the_task_of_each_kind_of_handler(
 
     with command_line.running("worker", "shop", "--url", url, QUORATE_LOG="json") as worker:
         ended = run_tasks(url, ("loop", 0), ("thread", 0), ("process", 0))
-        rows = [json.loads(line) for line in output_of(worker).splitlines()]
+        lines = output_of(worker).splitlines()
 
+    assert [line for line in lines if not line.startswith("{")] == []
+    rows = [json.loads(line) for line in lines]
     for each in ended:
         charging, failed = (row for row in rows if row.get("task_id") == each["id"])
         assert (charging["task_type"], charging["attempt"]) == (each["type"], 1)
         assert (charging["logger"], charging["cents"]) == ("shop", 0)
         assert failed["traceback"].endswith("ZeroDivisionError: division by zero")
-    stored = (command_line.directory / "table").read_text().split()
+    with contextlib.closing(sqlite3.connect(command_line.directory / "db")) as database:
+        stored = [task_id for (task_id,) in database.execute("select task_id from errors")]
     assert sorted(stored) == sorted(each["id"] for each in ended)
 
 

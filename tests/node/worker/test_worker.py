@@ -416,3 +416,19 @@ async def test_a_worker_that_the_cluster_does_not_take_says_why(url: str) -> Non
     async with asyncio.timeout(END_SECONDS):
         with pytest.raises(InvalidRequest, match="queues"):
             await worker.run()
+
+
+async def test_a_cancelled_task_whose_handler_returns_a_part_ends_as_cancelled(url, client):
+    @task("partial")
+    def partial(context):
+        context.progress("begun")
+        context.cancelled.wait(END_SECONDS)
+        return "a part"
+
+    async with working(url, partial):
+        submitted = await client.submit(partial)
+        await until_begun(client, submitted.id)
+        await submitted.cancel()
+        ended = await submitted.ended(timeout=END_SECONDS)
+
+    assert (ended["status"], ended["result"]) == ("cancelled", None)
