@@ -61,6 +61,8 @@ class Plan:
     )
     # The share of runs whose handlers choose a retry. If there are any, tasks have origins too.
     chosen_retries: float = 0.0
+    emitters: int = 0  # Further workers, whose handlers emit values and log lines.
+    followers: int = 0  # Clients that read what those send.
 
     def as_json(self) -> dict[str, Any]:
         """The plan as JSON-compatible values, for saving to a file."""

@@ -25,6 +25,7 @@ from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
+from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.worker import Worker
@@ -248,6 +249,8 @@ class Simulation:
             (ScheduleAdmin, plan.schedulers),
             (LimitAdmin, plan.limiters),
             (Deployer, plan.deployers),
+            (Emitter, plan.emitters),
+            (Follower, plan.followers),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):

@@ -159,6 +159,26 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
         is_drawn=False,
     ),
+    "streamed": WorkloadProfile(
+        "runs send output and logs, and lose their leases, while readers follow and nodes fail",
+        (generators.change_leader, generators.kill, generators.cut_clients),
+        (3.0, 6.0),
+        {
+            "nodes": (3,),
+            "seconds": (28.0,),  # No worker is declared lost in the first 15 s.
+            "submitters": (1,),
+            "workers": (0,),
+            "emitters": (3,),
+            "readers": (0,),
+            "followers": (2,),
+            "pause_seconds": (0.3, 0.6),
+            "burst": (1,),
+            "payload_bytes": (16,),
+            "lease_seconds": (1.5, 4.0),
+            "snapshot_bytes": (40_000,),
+        },
+        is_drawn=False,
+    ),
     "page-cache": WorkloadProfile(
         "written but unsynced data is read after a restart, then lost",
         (sequences.lose_cache,),

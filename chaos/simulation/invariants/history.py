@@ -16,6 +16,7 @@ from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.chaos.simulation.invariants.output import judge_output
 from quorate.chaos.simulation.invariants.queues import Answered, Promises
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
@@ -76,6 +77,7 @@ def judge_history(
         *_fences(replayed),
         *_time(replayed, seconds),
         *replayed.broken,
+        *judge_output(replayed.answered, replayed.events, reads),
     ]
 
 

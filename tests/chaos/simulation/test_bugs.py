@@ -38,7 +38,7 @@ PROFILED = (
     "time-not-handed-over",
     "transfer-waits-for-disk",
     "workers-replace-limits",
-    *(name for name, bug in bugs().items() if bug.profile == "snoozed"),
+    *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed")),
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft

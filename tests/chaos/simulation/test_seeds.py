@@ -46,6 +46,13 @@ def test_the_promises_hold(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_the_promises_of_output_and_logs_hold() -> None:
+    report = simulate(draw(1, profile="streamed"))
+
+    assert report.verdict is Verdict.HELD, "\n".join(map(str, report.violations))
+
+
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     runs = [
