@@ -15,6 +15,7 @@ FINAL = frozenset({"completed", *NO_RESULTS})
 # How long one poll waits. A node that has lost the leader is noticed only by the next poll.
 WAIT_SECONDS = 5.0
 OLD_NODE_SECONDS = 0.5  # How often a node that cannot report changes is asked.
+_UNKNOWN_CALL = "not_found"  # Old nodes answer new calls with this code.
 
 # Calls an operation for one task, with these parameters, and lets it wait for these seconds.
 Poll = Callable[[str, Object, float], Awaitable[Object]]
@@ -61,6 +62,11 @@ async def output_pages(poll: Poll, task_id: str) -> AsyncGenerator[Page, None]:
         except OutputGone as error:
             gone = error
             page = {"items": [], "next": error.oldest, "restarted": error.is_restarted}
+        except RequestRefused as error:
+            if error.code != _UNKNOWN_CALL:
+                raise
+            detail = "the node cannot store the output of tasks: upgrade the cluster"
+            raise RequestRefused(409, {"code": "upgrade_pending", "detail": detail}) from error
         cursor, values = page["next"], [item["value"] for item in page["items"]]
         restarted = _restarted(task_id) if page["restarted"] and has_values else None
         has_values = bool(values) or (has_values and not restarted)
@@ -99,7 +105,7 @@ async def _next_state(poll: Poll, cursor: object) -> tuple[Object, object]:
         try:
             answer = await poll("watch_task", {"cursor": cursor}, WAIT_SECONDS)
         except RequestRefused as error:
-            if error.code != "not_found":  # Old nodes do not have this call.
+            if error.code != _UNKNOWN_CALL:
                 raise
         else:
             return answer["task"], answer["next"]

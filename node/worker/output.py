@@ -35,7 +35,6 @@ BATCH_BYTES_MAX = 256 << 10  # A larger value is sent alone.
 WAITING_BYTES_MAX = 256 << 10
 # A handler on the event loop cannot wait. Beyond this, its oldest unsent values are dropped.
 UNSENT_BYTES_MAX = 16 << 20
-_NUMBER_BYTES = 9  # `kept_with_size` does not measure integers.
 _LINE_BYTES = 24  # A line without its texts.
 _UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
 
@@ -61,8 +60,8 @@ def emitted(value: Any) -> tuple[Any, int]:
     Raises:
         TypeError, ValueError, OverflowError: the value cannot be serialized, or is too large.
     """
-    copy, size = kept_with_size(value)
-    size = (size or _NUMBER_BYTES) + VALUE_BYTES
+    (copy,), size = kept_with_size([value])  # A batch nests it one level deeper than a result.
+    size += VALUE_BYTES - 1  # The list's header has one byte.
     if size > OUTPUT_BYTES_MAX:
         raise ValueError(f"the value takes {size:,} bytes, the limit is {OUTPUT_BYTES_MAX:,}")
     return copy, size
@@ -256,8 +255,9 @@ class _Batches:
     def _take(self) -> dict[str, Any] | None:
         """Remove the next batch from the queue, and return its request. None if there is none."""
         self._changed.set()
+        items: list[Any] = []
         with self._taken:
-            offset, items, size = self._offset, [], 0
+            offset, size = self._offset, 0
             while self._unsent and len(items) < BATCH_VALUES_MAX:
                 size += self._unsent[0][1]
                 if items and size > BATCH_BYTES_MAX:

@@ -14,7 +14,7 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from quorate.gateway import Client
 from quorate.gateway.client.declarations import Limit
-from quorate.gateway.client.errors import TaskFailed
+from quorate.gateway.client.errors import RequestRefused, TaskFailed
 from quorate.gateway.tracing import active
 from quorate.gateway.tracing.spans import Spans
 from quorate.node.applying import ApplyOptions, applied
@@ -22,6 +22,7 @@ from quorate.node.local.child_process import Child
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.conftest import StartCluster
+from tests.node.worker.emitting_handlers import tell_async
 from tests.node.working import working
 from tests.upgrade.released import REPOSITORY, program
 
@@ -74,6 +75,25 @@ async def test_a_handler_submits_to_a_released_node_that_knows_no_origin(
         handle = await client.submit(hand_on)
 
         assert await handle.result(timeout=20) == ["1 EUR", "2 EUR"]
+
+
+@pytest.mark.parametrize("release", ["0.2.0"], indirect=True)
+async def test_a_released_node_runs_a_task_that_emits_and_lets_it_be_watched(
+    start_cluster: StartCluster, released_root: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+    async with Client(cluster.urls) as client:
+        handle = await client.submit(tell_async, ["lost"])
+        changes = handle.watch()
+        states = [await anext(changes)]
+        async with working(cluster.urls[0], tell_async):
+            states += [state async for state in changes]
+
+        with pytest.raises(RequestRefused, match="upgrade_pending"):
+            await anext(handle.output())
+
+    assert (states[0]["status"], states[-1]["status"]) == ("pending", "completed")
+    assert "discarding output: upgrade the cluster" in caplog.text
 
 
 @task("doze", process=True, queue="money")

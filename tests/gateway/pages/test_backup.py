@@ -16,6 +16,7 @@ from aiohttp import web
 from quorate.cluster.errors import NoQuorum, StorageError
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
+from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.gateway.client import backup
 from quorate.gateway.client.client import Client
@@ -60,6 +61,18 @@ async def test_a_backup_has_the_owners(url: str, tmp_path: Path) -> None:
         await client.backup(tmp_path / "backup")
 
     assert read_backup(tmp_path / "backup").machine.answer(GetLimit("crm")).owners == ("shop",)
+
+
+async def test_a_backup_has_the_output_of_tasks(url: str, queue: str, tmp_path: Path) -> None:
+    async with Client(url) as client:
+        handle = await client.submit("t", queue=queue)
+        (lease,) = await client.lease((await client.register(queues=[queue]))["worker_id"])
+        run = {"id": handle.id, "lease_token": lease["lease_token"]}
+        await client.call("emit", run | {"offset": 0, "values": [1, 2]})
+        await client.backup(tmp_path / "backup")
+
+    page = read_backup(tmp_path / "backup").machine.answer(GetOutput(handle.id))
+    assert page.values == (b"\x01", b"\x02")
 
 
 async def test_head_writes_no_backup(http: aiohttp.ClientSession) -> None:
