@@ -15,7 +15,7 @@ async def test_emitted_values_arrive_in_order_and_once_through_a_killed_leader(
 ):
     monkeypatch.chdir(Path(__file__).parents[1])
     modules = ("tests.node.worker.emitting_handlers",)
-    cluster = await start_cluster(nodes=3, workers=1, modules=modules)
+    cluster = await start_cluster(nodes=3, workers=1, modules=modules, keep_logs=True)
     gate, got = tmp_path / "gate", []
     async with Client(cluster.urls) as client:
         leader = (await client.cluster())["leader"]
@@ -30,5 +30,7 @@ async def test_emitted_values_arrive_in_order_and_once_through_a_killed_leader(
                 gate.touch()
 
         assert got == list(range(VALUES))
+        logs = await client.call("task_logs", {"id": handle.id})
+        assert [line["message"] for line in logs["lines"]] == ["counted"]
         assert (await handle.task())["deliveries"] == 1
         assert (await client.cluster())["leader"] != leader

@@ -42,6 +42,7 @@ def count(context: Context, until: int, gate: str) -> None:
         context.emit(number)
         if number % 10 == 0:
             time.sleep(0.001)
+    log.info("counted")
 
 
 @task("stall")

@@ -1,6 +1,7 @@
 """What handlers emit and log reaches readers, through a real worker and node."""
 
 import asyncio
+import json
 import logging
 import threading
 from datetime import date
@@ -121,11 +122,14 @@ async def test_a_value_is_copied_or_refused_when_it_is_emitted(url, client):
     @task("picky")
     async def picky(context: Context) -> list[str]:
         row, errors = [date(2030, 1, 31)], []
-        for value in (row, object(), bytes(OUTPUT_BYTES_MAX - 5)):
+        too_deep = json.loads("[" * 63 + "]" * 63)
+        for value in (row, object(), bytes(OUTPUT_BYTES_MAX - 10), too_deep):
             try:
                 context.emit(value)
-            except (TypeError, ValueError) as error:
-                errors.append(type(error).__name__)
+            except TypeError:
+                errors.append("type")
+            except ValueError:
+                errors.append("value")
         row.clear()
         return errors
 
@@ -133,7 +137,7 @@ async def test_a_value_is_copied_or_refused_when_it_is_emitted(url, client):
         handle = await client.submit(picky)
 
         assert await collect(handle.output(), []) == [["2030-01-31"]]
-        assert await handle == ["TypeError", "ValueError"]
+        assert await handle == ["type", "value", "value"]
 
 
 def second_try():
