@@ -149,7 +149,7 @@ WRITTEN = {
     SetLimit(
         "l", LimitSettings(1), owners=("m",), only_if_missing=True
     ): "9621a16c9301c0c2a764656661756c7491a16dc3",
-    Disown(Kind.LIMIT, "l", ("m",)): "952fa56c696d6974a16c91a16da764656661756c74",
+    Disown(Kind.LIMIT, "l", ("m",)): "952ba56c696d6974a16c91a16da764656661756c74",
     ResumeLimit("l", "t"): "9428a16ca174a764656661756c74",
     DeleteLimit("l"): "9322a16ca764656661756c74",
     Submit(
@@ -191,8 +191,8 @@ WRITTEN = {
     Submit((), ("a*",)): "93019091a2612a",
     SubmitEach((), ("a*",)): "93269091a2612a",
     SetKeyRetention(1_000): "9227cd03e8",
-    Emit("a", 1, 2, (b"v",)): "962ba161010291c40176a764656661756c74",
-    KeepLogs("a", 1, 2, (b"v",)): "962ca161010291c40176a764656661756c74",
+    Emit("a", 1, 2, (b"v",)): "9629a161010291c40176a764656661756c74",
+    KeepLogs("a", 1, 2, (b"v",)): "962aa161010291c40176a764656661756c74",
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",
     Fail("a", 1, "broken", started=False): "9707a16101a662726f6b656ec3a764656661756c74c2",
     Fail("a", 1, "broken", exception=b"e"): "9807a16101a662726f6b656ec3a764656661756c74c3c40165",

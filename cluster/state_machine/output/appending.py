@@ -40,7 +40,7 @@ def _described(command: Emit | KeepLogs) -> dict[str, Any]:
 
 @handles(
     Emit,
-    code=43,
+    code=41,
     since=OUTPUT_FROM,
     traffic=UPKEEP,
     scope=of_task,
@@ -65,7 +65,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
 
 @handles(
     KeepLogs,
-    code=44,
+    code=42,
     since=OUTPUT_FROM,
     traffic=UPKEEP,
     scope=of_task,

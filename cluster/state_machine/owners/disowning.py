@@ -64,7 +64,7 @@ def _scope(command: Disown) -> Scope:
     return (UsesQueue(command.name) if command.kind is Kind.QUEUE else AllQueues(),)
 
 
-@handles(Disown, code=47, since=OWNERS_FROM, traffic=UPKEEP, scope=_scope, describe=all_fields)
+@handles(Disown, code=43, since=OWNERS_FROM, traffic=UPKEEP, scope=_scope, describe=all_fields)
 def disown(state: State, command: Disown) -> Disowned | Refused:
     """Remove owners from an item.
 
