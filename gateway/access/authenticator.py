@@ -5,6 +5,7 @@ The node that answers a request checks the token. A proxy forwards the token wit
 
 from __future__ import annotations
 
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -113,7 +114,11 @@ def _unauthorized(headers: Mapping[str, str]) -> Problem:
 
 def _read(path: Path) -> KnownTokens:
     try:
-        return KnownTokens(tokens.read(path.read_text(encoding="utf-8")))
+        content = path.read_bytes()
+        # Windows editors add a byte-order mark, and PowerShell's `>` writes UTF-16.
+        is_wide = content.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
+        text = content.decode("utf-16" if is_wide else "utf-8-sig")
+        return KnownTokens(tokens.read(text))
     except OSError as error:
         raise ConfigurationError(f"{OPTION} {path} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:

@@ -66,7 +66,7 @@ META_ENTRIES_MAX = 16
 TEXT_CHARACTERS_MAX = 1_024
 STATUSES: Mapping[str, TaskStatus] = {status.value: status for status in TaskStatus}
 _META_PREFIX = "meta."
-_PLUS_LOST = re.compile(r" (\d\d:\d\d)$")
+_PLUS_LOST = re.compile(r"(?<=\d) (\d\d(?::?\d\d)?)$")
 
 _check_pairs = field_types.string_map(
     entries_max=META_ENTRIES_MAX, name_characters_max=256, characters_max=1_024

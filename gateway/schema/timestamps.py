@@ -11,8 +11,9 @@ PointInTime = datetime | date | str  # A time as callers give it; a string must 
 Duration = float | timedelta  # A duration as callers give it; a number is in seconds.
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# `date +%z` and PostgreSQL write offsets as +0100 and +01, which only ISO 8601 allows.
 _PATTERN = re.compile(
-    r"\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:[Zz]|[+-]\d\d:\d\d)", re.ASCII
+    r"\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:[Zz]|[+-]\d\d(?::?\d\d)?)", re.ASCII
 )
 _CALENDAR_END_MS = 253_402_300_799_999  # The end of the year 9999. RFC 3339 has no later times.
 

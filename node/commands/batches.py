@@ -31,7 +31,7 @@ def whole_tasks(file: Iterable[bytes]) -> Iterator[PlacedTask]:
     Raises:
         Unreadable: a record is not a JSON object.
     """
-    for place, value in json_records(file):
+    for place, value, _ in json_records(file):
         if not isinstance(value, dict):
             raise Unreadable(f"{place} is not a JSON object: {as_json(value)[:40]}")
         yield place, {"id": new_id(), **value}
@@ -45,11 +45,16 @@ def tasks_of_type(
     Raises:
         Unreadable: the file is neither JSON nor CSV.
     """
-    for place, value in rows_or_json_records(file):
-        submission = Submission(type_, value, **options)
-        if isinstance(value, dict):
-            submission.argument = ALL_ARGUMENTS  # The handler gets each column as one argument.
-        yield place, submission.body()
+    for place, value, _ in rows_or_json_records(file):
+        yield place, task_of(type_, value, options)
+
+
+def task_of(type_: str, record: Any, options: Mapping[str, Any]) -> Task:
+    """Return the request body of a task whose data is *record*."""
+    submission = Submission(type_, record, **options)
+    if isinstance(record, dict):
+        submission.argument = ALL_ARGUMENTS  # The handler gets each column as one argument.
+    return submission.body()
 
 
 def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:

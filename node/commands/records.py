@@ -29,6 +29,7 @@ class Record(NamedTuple):
 
     place: str  # For example `line 3`, or `item 3` if the file is a JSON array.
     value: Any
+    is_row: bool = False  # Whether it is from CSV, so that all its values are text.
 
 
 class Unreadable(Exception):
@@ -143,7 +144,7 @@ def _rows(lines: Iterator[Line]) -> Iterator[Record]:
         start = before + reader.line_num + 1
         for cells in reader:
             if any(map(str.strip, cells)):
-                yield Record(f"line {start}", _row(names, cells, start))
+                yield Record(f"line {start}", _row(names, cells, start), is_row=True)
             start = before + reader.line_num + 1
     except csv.Error as error:
         raise Unreadable(f"line {before + reader.line_num}: not CSV: {error}") from None
@@ -184,7 +185,10 @@ def _names(cells: list[str], number: int) -> list[str]:
 
 def _row(names: list[str], cells: list[str], number: int) -> dict[str, str]:
     if any(cells[len(names) :]):
-        raise Unreadable(f"line {number} has {len(cells)} values, the header has {len(names)}")
+        hint = ": remove any title above the header" if len(names) == 1 else ""
+        raise Unreadable(
+            f"line {number} has {len(cells)} values, the header has {len(names)}{hint}"
+        )
     # Leave out empty cells, so that the handler's default values apply. A row may be shorter than
     # the header, because Excel omits the separators at the end of a row whose last cells are empty.
     return {name: cell for name, cell in zip(names, cells, strict=False) if cell}

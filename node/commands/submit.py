@@ -6,24 +6,29 @@ The tasks of a file are submitted in batches, with one request for each batch.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from typing import IO, Any
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
-from quorate.gateway.client.submissions import Submission
+from quorate.gateway.client.submissions import Submission, requested
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
+from quorate.node.commands.cells import DATE_ORDERS, Notation
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
-from quorate.node.commands.records import Unreadable
+from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.task_flags import chosen_options, task_flags
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.terminal import echo
+
+if TYPE_CHECKING:
+    from quorate.node.commands.checked_tasks import Application
 
 
 class NotTaken(Exception):
@@ -39,6 +44,24 @@ class NotTaken(Exception):
     help="Submit the tasks in this JSON file. With TYPE, submit one task for each row of a CSV"
     " file. Use '-' to read standard input.",
 )
+@click.option(
+    "--app",
+    "modules",
+    metavar="MODULE",
+    multiple=True,
+    help="Check the tasks against this module's handlers before any is submitted, and read the"
+    " cells of a CSV file as the handler's types.",
+)
+@click.option(
+    "--decimal-mark",
+    type=click.Choice([".", ","]),
+    help="With --app: the decimal mark of a CSV file, for numbers such as 1.000.",
+)
+@click.option(
+    "--date-order",
+    type=click.Choice(DATE_ORDERS, case_sensitive=False),
+    help="With --app: whether dates such as 01/02/2030 begin with the day or the month.",
+)
 @task_flags
 @wait_options(
     help="Wait for the task to end and print its result; exit with 1 if it did not succeed."
@@ -49,6 +72,9 @@ def submit(
     type_: str | None,
     data: str | None,
     batch: IO[bytes] | None,
+    modules: tuple[str, ...],
+    decimal_mark: str | None,
+    date_order: str | None,
     waits: bool,
     wait_timeout: float | None,
     url: str,
@@ -62,43 +88,76 @@ def submit(
 
     \b
     Examples: quorate submit process '"Hello World"' --wait
-              quorate submit invoice --batch customers.csv
+              quorate submit invoice --batch customers.csv --app shop.tasks
     """
     waits = waits or wait_timeout is not None
     chosen = chosen_options(options)
+    notation = Notation(decimal_mark, date_order)
+    if any(notation) and not (modules and batch and type_):
+        raise click.UsageError("--decimal-mark and --date-order need a TYPE, --batch and --app")
     if batch is not None:
         if data is not None or waits or chosen.keys() & {"id", "idempotency_key"}:
             raise click.UsageError(
                 "--batch cannot be combined with JSON, --id, --idempotency-key or --wait"
             )
-        tasks = _tasks_in(batch, type_, chosen)
+        tasks = _tasks_in(batch, type_, chosen, modules, notation)
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
-    submission = Submission(type_, _parse(data), **chosen)
+    body = Submission(type_, _parse(data), **chosen).body()
+    if modules:
+        with _application(modules) as application:
+            body = requested(application.handler_of(type_).options) | body
+            application.check(body)
+    return _submit_one(
+        body, url, patience, waits=waits, timeout=wait_timeout, wants_json=wants_json
+    )
 
+
+def _submit_one(
+    body: Object, url: str, patience: float, *, waits: bool, timeout: float | None, wants_json: bool
+) -> int:
     async def work(client: Client) -> int:
-        task = await client.call("submit", submission.body())
+        task = await client.call("submit", body)
         if task.get("duplicate") and not wants_json:
             echo("No new task was submitted, because this one already exists.", err=True)
         if not waits:
             echo(as_json(task) if wants_json else task["id"])
             return 0
-        task = await finished(client, task["id"], timeout=wait_timeout)
+        task = await finished(client, task["id"], timeout=timeout)
         return _show_end(task, wants_json=wants_json)
 
     return with_client(url, patience, work)
 
 
-def _tasks_in(file: IO[bytes], type_: str | None, chosen: Object) -> Iterator[PlacedTask]:
-    if type_ is not None:
-        return tasks_of_type(type_, file, chosen)
-    if chosen:
+def _tasks_in(
+    file: IO[bytes], type_: str | None, chosen: Object, modules: tuple[str, ...], notation: Notation
+) -> Iterable[PlacedTask]:
+    if type_ is None and chosen:
         raise click.UsageError(
             "--batch without a TYPE cannot be combined with task options:"
             " put them into each task of the file"
         )
-    return whole_tasks(file)
+    if not modules:
+        return whole_tasks(file) if type_ is None else tasks_of_type(type_, file, chosen)
+    with _application(modules) as application:
+        if type_ is None:
+            return application.whole_tasks(whole_tasks(file))
+        return application.tasks_of_type(type_, rows_or_json_records(file), chosen, notation)
+
+
+@contextmanager
+def _application(modules: tuple[str, ...]) -> Iterator[Application]:
+    """Import the handlers, and end the command if a task does not fit them."""
+    from quorate.node.commands.checked_tasks import Application  # noqa: PLC0415 - A slow import.
+
+    try:
+        yield Application(modules)
+    except Unreadable as error:
+        *mistakes, last = str(error).split("\n")
+        for mistake in mistakes:
+            echo(f"quorate: {mistake}", err=True)
+        raise click.ClickException(f"{last} (no task was submitted)") from None
 
 
 def _submit_all(found: Iterator[Batch], url: str, patience: float, *, wants_json: bool) -> int:

@@ -100,6 +100,11 @@ class Conversion:
         return getattr(value, next(names, ""), None)
 
 
+def shape_of(hint: Any) -> Shape:
+    """The shape of a parameter's annotation."""
+    return _Shapes(is_result=False)(hint)
+
+
 class _Shapes:
     """Makes the shapes of one annotation."""
 

@@ -91,6 +91,14 @@ def test_a_node_does_not_start_with_a_broken_file(tmp_path: Path) -> None:
         Authenticator(path)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_is_read_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "tokens.toml"
+    path.write_text(VALID, encoding=encoding, newline="\r\n")
+
+    assert not Authenticator(path).is_open
+
+
 def test_a_broken_change_keeps_the_old_tokens_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

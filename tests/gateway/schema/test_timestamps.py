@@ -36,3 +36,8 @@ def test_a_number_is_whole_where_it_is_whole(thousandths: int | None, number: fl
 
     assert rendered == number
     assert isinstance(rendered, int) == isinstance(number, int)
+
+
+@pytest.mark.parametrize("end", ["12:00:00+0000", "13:30:00+0130", "13:30:00+01:30", "10:00:00-02"])
+def test_an_offset_may_lack_its_colon_or_its_minutes(end: str) -> None:
+    assert timestamps.parse(f"2030-01-31T{end}") == timestamps.parse("2030-01-31T12:00:00Z")

@@ -90,5 +90,5 @@ def test_csv_without_a_type_is_named() -> None:
 def test_no_record_waits_for_the_next_line() -> None:
     lines = iter([b'{"a": 1}\n', b'{"a": 2}\n'])
 
-    assert next(json_records(lines)) == ("line 1", {"a": 1})
+    assert next(json_records(lines)).value == {"a": 1}
     assert next(lines) == b'{"a": 2}\n'

@@ -1,0 +1,157 @@
+"""Read the text of a CSV cell as a number, a date, a time or a boolean.
+
+It accepts the spellings of spreadsheets and people, but never guesses: text with two meanings is
+refused, unless the user has said which notation the file uses.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from quorate.gateway.wire.values import Ambiguous
+
+DATE_ORDERS = ("dmy", "mdy")
+
+# Spreadsheets write booleans in the language of their user.
+_TRUE = "true t yes y on 1 wahr ja vrai oui verdadero sí si vero verdadeiro sim waar sant tosi"
+_FALSE = "false f no n off 0 falsch nein faux non falso não onwaar nee falskt nej epätosi"
+_BOOLEANS = dict.fromkeys(_TRUE.split(), True) | dict.fromkeys(_FALSE.split(), False)
+
+_NUMBER = re.compile(r"([+-]?)([\d.,_]*\d[.,]?)(e[+-]?\d{1,3})?", re.ASCII)
+_SPACE_IN_NUMBER = re.compile(r"(?<=\d)[\s'\u2019](?=\d)")
+_TWO_MEANINGS = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
+_GROUPED = re.compile(r"\d*|[1-9]\d{0,2}(_\d{3})+|[1-9]\d?(_\d\d)+_\d{3}")  # The last is Indian.
+
+_MONTHS = (
+    "january", "february", "march", "april", "may", "june",
+    "july", "august", "september", "october", "november", "december",
+)  # fmt: skip
+_CLOCK = (
+    r"(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?"
+    r" ?(?:(?P<half>[ap])\.?m\.?)? ?(?P<utc>z|utc|gmt)?(?P<offset>[+-]\d\d(?::?\d\d)?)?"
+)
+_TIME = re.compile(_CLOCK, re.ASCII)
+_DAY_AND_TIME = re.compile(rf"(?P<date>.+?)(?:(?:t|,? |, ?){_CLOCK})?", re.ASCII)
+_WEEKDAY = r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? )?"
+_DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th|\.)?"
+_CLEAR_DATES = (
+    re.compile(r"(?P<year>\d{4})([-/.])(?P<month>\d\d?)\2(?P<day>\d\d?)", re.ASCII),
+    re.compile(r"(?P<year>(?:19|20)\d\d)(?P<month>\d\d)(?P<day>\d\d)", re.ASCII),
+    re.compile(rf"{_WEEKDAY}{_DAY}[ -](?P<month>[a-z]{{3,}})\.?,?[ -](?P<year>\d{{4}})", re.ASCII),
+    re.compile(rf"{_WEEKDAY}(?P<month>[a-z]{{3,}})\.? {_DAY},? (?P<year>\d{{4}})", re.ASCII),
+)
+_YEAR_LAST = re.compile(r"(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})", re.ASCII)
+_UNIX_TIME = re.compile(r"\d{9,10}(\.\d+)?|\d{13}", re.ASCII)
+
+
+class Notation(NamedTuple):
+    """What the user has said about the file. None means that both ways are possible."""
+
+    decimal_mark: str | None = None
+    date_order: str | None = None
+
+
+def boolean(text: str) -> bool:
+    """Read `true`, `No`, `1`, `WAHR` and the like.
+
+    Raises:
+        ValueError: here and below, with a message that follows the cell's text.
+    """
+    found = _BOOLEANS.get(text.casefold())
+    if found is None:
+        raise ValueError("is not a boolean: write true or false")
+    return found
+
+
+def number(text: str, notation: Notation) -> str:
+    """Return the number with a decimal point and without grouping, such as `-1234.50`."""
+    spelled = _SPACE_IN_NUMBER.sub("_", text.lower().replace("\N{MINUS SIGN}", "-"))
+    found = _NUMBER.fullmatch(spelled)
+    if found is None:
+        raise ValueError("is not a number")
+    sign, digits, exponent = found.groups("")
+    mark = notation.decimal_mark or _decimal_mark_in(digits, has_exponent=bool(exponent))
+    whole, _, fraction = digits.partition(mark)
+    whole = re.sub("[.,]", "_", whole)
+    if not _GROUPED.fullmatch(whole) or (fraction and not fraction.isdecimal()):
+        stated = f" with the decimal mark {mark!r}" if notation.decimal_mark else ""
+        raise ValueError(f"is not a number{stated}")
+    return f"{sign}{whole.replace('_', '') or 0}{'.' if fraction else ''}{fraction}{exponent}"
+
+
+def integer(text: str, notation: Notation) -> int:
+    """Read a whole number, which may end with zeros after the decimal mark."""
+    written = number(text, notation)
+    whole, _, fraction = written.partition(".")
+    if "e" in written:  # A spreadsheet writes long numbers so, and drops their last digits.
+        raise ValueError("may have been rounded: write all its digits")
+    if fraction.strip("0"):
+        raise ValueError("is not a whole number")
+    return int(whole)
+
+
+def moment(text: str, notation: Notation) -> str:
+    """Return a date, with its time if it has one, in ISO 8601. A Unix time stays as it is."""
+    if _UNIX_TIME.fullmatch(text):
+        return text
+    found = _DAY_AND_TIME.fullmatch(" ".join(text.lower().split()))
+    assert found is not None
+    year, month, day = _date(found["date"], notation)
+    date = f"{year}-{month:02}-{day:02}"
+    return date if found["hour"] is None else f"{date}T{_clock(found)}"
+
+
+def time_of_day(text: str) -> str:
+    """Return a time such as `1:30 PM` in ISO 8601."""
+    found = _TIME.fullmatch(" ".join(text.lower().split()))
+    if found is None:
+        raise ValueError("is not a time: write it like 13:30")
+    return _clock(found)
+
+
+def _decimal_mark_in(digits: str, *, has_exponent: bool) -> str:
+    if _TWO_MEANINGS.fullmatch(digits) and not has_exponent:
+        meanings = f"{digits.replace(',', '.')} or {re.sub('[.,]', '', digits)}"
+        raise Ambiguous(f"may mean {meanings}: pass --decimal-mark . or --decimal-mark ,")
+    last = max(".,", key=digits.rfind)
+    # A mark that occurs several times separates the thousands.
+    return last if digits.count(last) <= 1 else ".,".replace(last, "")
+
+
+def _date(text: str, notation: Notation) -> tuple[str, int, int]:
+    for pattern in _CLEAR_DATES:
+        if (found := pattern.fullmatch(text)) and (month := _month(found["month"])):
+            return found["year"], month, int(found["day"])
+    found = _YEAR_LAST.fullmatch(text)
+    if found is None:
+        raise ValueError("is not a date with a year of four digits: write it like 2030-01-31")
+    first, second = int(found[1]), int(found[3])
+    if notation.date_order is not None:
+        is_day_first = notation.date_order == "dmy"
+    elif max(first, second) > len(_MONTHS) or first == second:
+        is_day_first = first > second
+    elif found[2] == ".":  # Countries that write points put the day first.
+        is_day_first = True
+    else:
+        raise Ambiguous("may begin with the day or the month: pass --date-order dmy or mdy")
+    return (found[4], second, first) if is_day_first else (found[4], first, second)
+
+
+def _month(text: str) -> int | None:
+    if text.isdecimal():
+        return int(text)
+    return next((at for at, name in enumerate(_MONTHS, start=1) if name.startswith(text)), None)
+
+
+def _clock(found: re.Match[str]) -> str:
+    hour = int(found["hour"])
+    if found["half"] is not None:
+        if not 1 <= hour <= 12:
+            raise ValueError("is not a time: with AM or PM, the hour is from 1 to 12")
+        hour = hour % 12 + (12 if found["half"] == "p" else 0)
+    fraction = f".{found['fraction']}" if found["fraction"] else ""
+    zone = "Z" if found["utc"] else ""
+    if offset := found["offset"]:
+        zone = f"{offset[:3]}:{offset[3:].lstrip(':') or '00'}"
+    return f"{hour:02}:{found['minute']}:{found['second'] or '00'}{fraction}{zone}"

@@ -1,0 +1,96 @@
+"""Check tasks against the handlers of an application. It sends nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from quorate.node.commands.batches import PlacedTask, task_of
+from quorate.node.commands.cells import Notation
+from quorate.node.commands.records import Record, Unreadable
+from quorate.node.commands.rows import Rows
+from quorate.node.worker.context import NotStarted
+from quorate.node.worker.handlers import load_handlers
+from quorate.node.worker.tasks import Handler
+
+MISTAKES_MAX = 10  # How many mistakes of a file are shown.
+
+
+class Application:
+    """The handlers of some modules."""
+
+    def __init__(self, modules: Iterable[str]) -> None:
+        """Import the modules.
+
+        Raises:
+            ConfigurationError: a module was not found, or has no handler.
+        """
+        self._handlers = load_handlers(modules)
+
+    def handler_of(self, type_: object) -> Handler[..., Any]:
+        """Return the handler of a task type.
+
+        Raises:
+            Unreadable: there is none.
+        """
+        if not isinstance(type_, str) or type_ not in self._handlers:
+            known = ", ".join(sorted(self._handlers))
+            raise Unreadable(f"--app has no handler for the type {type_!r}, only for {known}")
+        return self._handlers[type_]
+
+    def check(self, task: Mapping[str, Any]) -> None:
+        """Do with a request body what a worker does before it calls the handler.
+
+        Raises:
+            Unreadable: the worker would refuse the task.
+        """
+        handler = self.handler_of(task.get("type"))
+        try:
+            handler.read(handler.bind(task.get("data"), task.get("argument")))
+        except NotStarted as error:
+            raise Unreadable(str(error)) from None
+
+    def whole_tasks(self, tasks: Iterable[PlacedTask]) -> list[PlacedTask]:
+        """Return the tasks if all of them fit their handlers.
+
+        Raises:
+            Unreadable: with the first mistakes, each on its own line.
+        """
+        tasks, mistakes = list(tasks), []
+        for place, task in tasks:
+            try:
+                self.check(task)
+            except Unreadable as error:
+                mistakes.append(f"{place}: {error}")
+        _refuse(mistakes)
+        return tasks
+
+    def tasks_of_type(
+        self, type_: str, records: Iterable[Record], options: Mapping[str, Any], notation: Notation
+    ) -> list[PlacedTask]:
+        """Return a task for each record if all of them fit. Cells get the handler's types.
+
+        Raises:
+            Unreadable: with the first mistakes, each on its own line.
+        """
+        handler = self.handler_of(type_)
+        rows, options = Rows(handler, notation), {**handler.options, **options}
+        tasks: list[PlacedTask] = []
+        mistakes: dict[str, str] = {}
+        for place, value, is_row in records:
+            try:
+                task = task_of(type_, rows.data_of(value) if is_row else value, options)
+                self.check(task)
+            except (ValueError, Unreadable) as error:
+                mistakes.setdefault(str(error), f"{place}: {error}")  # A wrong header is told once.
+            else:
+                tasks.append((place, task))
+        _refuse(list(mistakes.values()))
+        return tasks
+
+
+def _refuse(mistakes: list[str]) -> None:
+    if len(mistakes) > MISTAKES_MAX:
+        mistakes[MISTAKES_MAX:] = [f"and {len(mistakes) - MISTAKES_MAX:,} more"]
+    if mistakes:
+        raise Unreadable("\n".join(mistakes))

@@ -1,0 +1,180 @@
+"""Turn the rows of a CSV file into the data that a handler takes. It runs no handler.
+
+Import this module only when it is needed, because it imports pydantic.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from enum import Enum
+from types import NoneType
+from typing import Any, NamedTuple, get_args
+
+from quorate.gateway.wire.annotations import shown
+from quorate.gateway.wire.encoding import INTEGER_MAX, INTEGER_MIN, Format, decode
+from quorate.gateway.wire.shapes.base import Composite, Constants, Shape, Simple, Validated
+from quorate.gateway.wire.shapes.conversion import shape_of
+from quorate.gateway.wire.shapes.records import Record
+from quorate.gateway.wire.shapes.unions import Choice
+from quorate.gateway.wire.values import Ambiguous, plain
+from quorate.node.commands import cells
+from quorate.node.commands.cells import Notation
+from quorate.node.worker.tasks import Handler, may_be_object
+
+_NOT_IN_NAMES = re.compile(r"[\s_-]+")
+
+
+class Column(NamedTuple):
+    """A parameter of the handler, or a field of its only parameter."""
+
+    key: str  # Its name in the task's data.
+    names: tuple[str, ...]  # What a header may call it.
+    options: list[Shape]  # Its types, other than None.
+    needs_none: bool  # It may be None, and has no default.
+
+
+class Rows:
+    """Reads rows for one handler."""
+
+    def __init__(self, handler: Handler[..., Any], notation: Notation) -> None:
+        self._name = handler.name
+        self._notation = notation
+        shapes = {p.name: shape_of(handler.annotations[p.name].hint) for p in handler.parameters}
+        self._parameters = [
+            _column(p.name, (), shapes[p.name], is_required=p.default is p.empty)
+            for p in handler.parameters
+        ]
+        self._fields: list[Column] | None = None  # The columns, if one parameter gets the row.
+        self._takes_any = False  # Whether that parameter also takes other columns.
+        if len(shapes) == 1:
+            self._take_whole(*shapes.values())
+
+    def data_of(self, row: Mapping[str, str]) -> dict[str, Any]:
+        """Return the task's data.
+
+        Raises:
+            ValueError: a column is unknown, or a cell is not clear. The message names the column.
+        """
+        columns, takes_any = self._parameters, False
+        # As in a worker, the only parameter gets the whole row, unless a column has its name.
+        if self._fields is not None and self._parameters[0].key not in row:
+            columns, takes_any = self._fields, self._takes_any
+        data: dict[str, Any] = {}
+        headers: dict[str, str] = {}
+        for header, text in row.items():
+            column = _found(header, columns)
+            if column is None and not takes_any:
+                known = ", ".join(each.key for each in columns) or "no data"
+                raise ValueError(f"column {header!r} is unknown: {self._name} takes {known}")
+            key = header if column is None else column.key
+            if (other := headers.setdefault(key, header)) != header:
+                raise ValueError(f"columns {other!r} and {header!r} both mean {key}")
+            if column is None or _takes_text(column.options):
+                data[key] = text
+            elif text.strip():
+                data[key] = self._cell(header, text.strip(), column.options)
+        return dict.fromkeys(each.key for each in columns if each.needs_none) | data
+
+    def _take_whole(self, shape: Shape) -> None:
+        options = _options(shape)
+        if len(options) == 1 and isinstance(record := options[0], Record):
+            self._fields = [
+                _column(
+                    member.keys[0],
+                    (member.name, member.written_as, *member.keys),
+                    part,
+                    is_required=member.is_required,
+                )
+                for member, part in record.members
+                if member.keys
+            ]
+            self._takes_any = getattr(record.kind, "model_config", {}).get("extra") == "allow"
+        elif any(
+            not isinstance(each, Simple | Constants) and may_be_object(each.hint)
+            for each in options
+        ):
+            self._fields, self._takes_any = [], True
+
+    def _cell(self, header: str, text: str, options: list[Shape]) -> Any:
+        reasons: list[ValueError] = []
+        for option in options:
+            try:
+                return _read(text, option, self._notation)
+            except ValueError as error:
+                reasons.append(error)
+                if isinstance(error, Ambiguous):  # Another type must not settle the doubt.
+                    break
+        raise ValueError(f"column {header!r}: {shown(text)} {reasons[-1]}")
+
+
+def _column(key: str, aliases: tuple[str, ...], shape: Shape, *, is_required: bool) -> Column:
+    needs_none = is_required and isinstance(shape, Choice) and shape.holds(None)
+    options = sorted(_options(shape), key=lambda each: each.hint is not int)  # 5 is no float.
+    return Column(key, (key, *aliases), options, needs_none)
+
+
+def _options(shape: Shape) -> list[Shape]:
+    if isinstance(shape, Choice | Validated):
+        return [option for part in shape.parts for option in _options(part)]
+    return [] if shape.hint is NoneType else [shape]
+
+
+def _takes_text(options: list[Shape]) -> bool:
+    return not options or any(type(each) is Shape or each.hint in (str, bytes) for each in options)
+
+
+def _found(header: str, columns: list[Column]) -> Column | None:
+    """The column of this name, or else the only one that differs just in case or in separators."""
+    found = [column for column in columns if header in column.names] or [
+        column for column in columns if _folded(header) in map(_folded, column.names)
+    ]
+    return found[0] if len(found) == 1 else None
+
+
+def _folded(name: str) -> str:
+    return _NOT_IN_NAMES.sub("", name).casefold()
+
+
+def _read(text: str, shape: Shape, notation: Notation) -> Any:
+    """Return the plain form of a cell. Text of other types is left for the handler's check."""
+    if isinstance(shape, Composite):
+        if not text.startswith(("[", "{")):
+            raise ValueError("is not a list or an object in JSON")
+        return decode(text.encode(), Format.JSON)
+    if isinstance(shape, Constants):
+        return _constant(text, get_args(shape.hint))
+    if issubclass(shape.hint, Enum):
+        return _constant(text, tuple(shape.hint))
+    if shape.hint is bool:
+        return cells.boolean(text)
+    if shape.hint in (int, float):
+        return _number(text, shape.hint, notation)
+    # Compare names, to include pydantic's own types, such as `AwareDatetime`.
+    name = shape.hint.__name__.lower()
+    if name == "decimal":
+        return cells.number(text, notation)
+    if name.endswith(("date", "datetime")):
+        return cells.moment(text, notation)
+    return cells.time_of_day(text) if name == "time" else text
+
+
+def _number(text: str, kind: type, notation: Notation) -> float:
+    value = cells.integer(text, notation) if kind is int else float(cells.number(text, notation))
+    if not (INTEGER_MIN <= value <= INTEGER_MAX if kind is int else math.isfinite(value)):
+        raise ValueError("does not fit into 64 bits")
+    return value
+
+
+def _constant(text: str, constants: tuple[Any, ...]) -> Any:
+    """Find a constant by its value, then by its value in any case, then by an enum's name."""
+    written = {each: str(plain(each)) for each in constants}
+    found = (
+        [each for each in constants if written[each] == text]
+        or [each for each in constants if written[each].casefold() == text.casefold()]
+        or [each for each in constants if _folded(getattr(each, "name", "")) == _folded(text) != ""]
+    )
+    if len(found) != 1:
+        raise ValueError(f"is not one of {', '.join(written.values())}")
+    return plain(found[0])
