@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations search cover check bench compiled wheel clean
+.PHONY: help demo test integrations pythons search cover check bench compiled wheel clean
 
 help: ## Show this list
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
@@ -36,6 +36,12 @@ integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubern
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
+	@$(MAKE) --no-print-directory pythons
+
+# 3.14 is the newest Python for which releases have compiled wheels.
+pythons: ## Run the worker's and the end-to-end tests on Python 3.15, and compiled on 3.14
+	@scripts/timed 'Python 3.15' scripts/test-python 3.15
+	@scripts/timed 'Python 3.14, compiled' scripts/test-python 3.14 compiled
 
 search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30, and keep each failure for replay
 	@scripts/install-programs '$(VENV)'

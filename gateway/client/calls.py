@@ -11,7 +11,6 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, BinaryIO, Literal, TypedDict, Unpack
 
-from quorate.gateway.client.backup import save_backup
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
@@ -278,6 +277,9 @@ class Pages(Calls):
             StorageError: the file cannot be written, or a pipe got only a part of the backup.
             NoQuorum: no node sent a complete backup.
         """
+        # It imports the nodes' storage, which needs POSIX. The rest of the client runs anywhere.
+        from quorate.gateway.client.backup import save_backup  # noqa: PLC0415
+
         patience = self._caller.patience_seconds
         return await save_backup(
             self._caller.urls,

@@ -230,4 +230,5 @@ def _begin_in_fork() -> None:
         export.begin()
 
 
-os.register_at_fork(after_in_child=_begin_in_fork)
+if hasattr(os, "register_at_fork"):  # Windows has no fork.
+    os.register_at_fork(after_in_child=_begin_in_fork)
