@@ -139,6 +139,14 @@ def cluster_of_worker(
     return _added(sources.workers, ClientSettings(tuple(urls), options))
 
 
+def adopt_cluster(urls: Iterable[str], options: ClientOptions) -> None:
+    """In a process that exists only for a worker, use the worker's cluster until the exit.
+
+    Imports come before the worker runs. Exit functions, an outbox and blocked handlers outlive it.
+    """
+    sources.workers.append(ClientSettings(tuple(urls), options))
+
+
 def variables_for_child() -> dict[str, str]:
     """Return the environment variables that pass the default cluster to `adopt_parent_cluster`."""
     settings = default_settings()
@@ -150,7 +158,7 @@ def adopt_parent_cluster() -> None:
     """In a handler's process, use the worker's default cluster. Other children do not get it."""
     if passed := os.environ.pop(_PARENT_VARIABLE, None):
         is_of_test, urls, options = json.loads(passed)
-        sources.workers.append(ClientSettings(tuple(urls), options))
+        adopt_cluster(urls, options)
         if is_of_test:
             sources.tests.append(ClientSettings(tuple(urls)))
 

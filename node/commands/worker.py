@@ -12,6 +12,8 @@ from typing import Any
 import click
 
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.gateway.client.defaults import adopt_cluster
+from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.tracing.active import WORKER, finish
 from quorate.gateway.tracing.active import start as start_tracing
 from quorate.node.commands.options import (
@@ -148,6 +150,8 @@ def worker(
     mark_records(also_outside_runs=True)
     if wants_reload and not wants_check and (status := reloading_status(modules)) is not None:
         return status
+    if not wants_check:
+        adopt_cluster(parse_urls(settings.urls), {})  # The credentials are in the environment.
     process_exit = ProcessExit()
     handlers = load_handlers(modules or (BUILT_IN,))
     surroundings = surroundings_in(modules, handlers.values())

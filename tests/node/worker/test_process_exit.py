@@ -49,3 +49,33 @@ def test_a_worker_exits_although_a_thread_of_a_handler_never_ends(
     assert worker.returncode == 0
     assert "no longer waiting for these threads" in written
     assert written.count("exit function on MainThread") == 1
+
+
+DEFAULTS_PROGRAM = """
+import atexit
+from quorate import task
+from quorate.gateway.client.defaults import default_settings
+
+print("at import:", *default_settings().urls)
+atexit.register(lambda: print("at exit:", *default_settings().urls))
+
+@task("nothing")
+def nothing(context): ...
+"""
+
+
+@pytest.mark.slow
+def test_the_default_cluster_is_the_worker_s_from_import_to_exit(quorate_cluster, command_line):
+    # An outbox submits its last rows at exit, and would delete what another cluster has taken.
+    (command_line.directory / "shop.py").write_text(DEFAULTS_PROGRAM)
+    url = quorate_cluster.url
+
+    with command_line.running("worker", "shop", "--url", url) as worker:
+        BlockingClient(url).submit("nothing").result(timeout=END_SECONDS)
+        worker.terminate()
+        written = worker.communicate(timeout=END_SECONDS)[0]
+
+    assert [line for line in written.splitlines() if line.startswith("at ")] == [
+        f"at import: {url}",
+        f"at exit: {url}",
+    ]
