@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     )
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
-    from quorate.gateway.client.declarations import Limit, Queue
+    from quorate.gateway.client.declarations import Limit
+    from quorate.gateway.client.declarations import Queue as Queue
     from quorate.gateway.client.defaults import configure
     from quorate.gateway.client.errors import (
         ClusterFull,
@@ -54,7 +55,6 @@ __all__ = [
     "OutcomeUnknown",
     "OutputGone",
     "Overloaded",
-    "Queue",
     "QueueFull",
     "QuorateError",
     "RequestRefused",
@@ -73,7 +73,7 @@ _HOMES = {
     "Client": "quorate.gateway.client.client",
     "Handle": "quorate.gateway.client.handles",
     "Limit": "quorate.gateway.client.declarations",
-    "Queue": "quorate.gateway.client.declarations",
+    "Queue": "quorate.gateway.client.declarations",  # `import *` must not replace `queue.Queue`.
     "Submission": "quorate.gateway.client.submissions",
     "configure": "quorate.gateway.client.defaults",
     **dict.fromkeys(
@@ -84,7 +84,7 @@ _HOMES = {
 
 
 def __getattr__(name: str) -> Any:
-    if name not in __all__:
+    if name not in __all__ and name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(_HOMES.get(name, "quorate.gateway.client.errors")), name)
 

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     )
     from quorate.gateway.client.blocking import BlockingClient, BlockingHandle
     from quorate.gateway.client.client import Client
-    from quorate.gateway.client.declarations import Limit, Queue
+    from quorate.gateway.client.declarations import Limit
+    from quorate.gateway.client.declarations import Queue as Queue
     from quorate.gateway.client.defaults import configure
     from quorate.gateway.client.errors import (
         ClusterFull,
@@ -69,7 +70,6 @@ __all__ = [
     "OutcomeUnknown",
     "OutputGone",
     "Overloaded",
-    "Queue",
     "QueueFull",
     "QuorateError",
     "RequestRefused",
@@ -90,9 +90,11 @@ __all__ = [
 ]
 
 _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
-# Names that are in neither `quorate.node` nor `quorate.gateway`. `__all__` leaves out `resource`
-# and `middleware`, because `from quorate import *` would replace modules that have these names.
+# Names that neither `quorate.node` nor `quorate.gateway` lists. `__all__` leaves out `resource`,
+# `middleware` and `Queue`, because `from quorate import *` would replace what a program has
+# imported under these names, such as `queue.Queue`.
 _HOMES = {
+    "Queue": "quorate.gateway.client.declarations",
     "Resource": "quorate.node.worker.resources",
     "ResourceFailed": "quorate.cluster.errors",
     "Retry": "quorate.node.worker.retry",

@@ -276,3 +276,15 @@ def test_importing_everything_shadows_no_module():
 
     assert names["task"] is task
     assert not {"resource", "middleware"} & names.keys()
+
+
+@pytest.mark.parametrize("package", ["quorate", "quorate.gateway"])
+def test_importing_everything_leaves_the_queue_of_the_standard_library(package):
+    names = {}
+
+    exec(  # noqa: S102
+        f"from queue import Queue; from {package} import *; from {package} import Queue as Ours",
+        names,
+    )
+
+    assert (names["Queue"].__module__, names["Ours"]("images").name) == ("queue", "images")
