@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
+from quorate.gateway.client.declarations import Declaration
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.relays import flush_relays, stop_relays
@@ -34,6 +35,7 @@ from quorate.node.testing.history import History, SubmittedTask
 from quorate.node.testing.idleness import Idleness
 from quorate.node.testing.memory_host import MemoryHost
 from quorate.node.testing.raised import keep_exception, raised
+from quorate.node.worker.declared import declarations_in, limits_in
 from quorate.node.worker.handlers import by_type, handlers_in, on_thread, surroundings_in
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.open_resources import Resources
@@ -124,7 +126,9 @@ class MemoryCluster:
         if isinstance(resources, Mapping):
             chosen = {each: resources.get(each, each) for each in chosen}
         around = [keep_exception, *(found.middleware if middleware is None else middleware)]
-        work = self._work(handlers, settings, resources=chosen, middleware=around)
+        objects = [value for module in modules for value in vars(module).values()]
+        declared = list(declarations_in([*objects, *handlers]))
+        work = self._work(handlers, settings, declared, resources=chosen, middleware=around)
         self._workers.append(self._workers_portal.run(work))
         self._names.append(settings.name)
         self._unscheduled += handlers
@@ -202,11 +206,15 @@ class MemoryCluster:
     # These run on the background threads.
 
     async def _work(
-        self, handlers: Sequence[Handler[..., Any]], settings: WorkerSettings, **around: Any
+        self,
+        handlers: Sequence[Handler[..., Any]],
+        settings: WorkerSettings,
+        declared: Sequence[Declaration],
+        **around: Any,
     ) -> tuple[TaskWorker, asyncio.Task[None]]:
         raised.set(self._history.raised)
-        await create_queues(self.url, handlers)
-        worker = TaskWorker(handlers, settings, **around)
+        await create_queues(self.url, declared)
+        worker = TaskWorker(handlers, settings, limits=limits_in(declared), **around)
         running = asyncio.create_task(worker.run())
         joining = asyncio.create_task(worker.joined())
         await asyncio.wait((running, joining), return_when=asyncio.FIRST_COMPLETED)

@@ -9,15 +9,14 @@ from collections.abc import Iterable
 from typing import Any
 
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.declarations import Queue
+from quorate.gateway.client.declarations import Declaration, Queue
 from quorate.node.worker.tasks import Handler
 
 
-async def create_queues(url: str, handlers: Iterable[Handler[..., Any]]) -> None:
-    """Give the queues that the *handlers* declare their settings."""
-    named = (handler.options.get("queue") for handler in handlers)
+async def create_queues(url: str, declarations: Iterable[Declaration]) -> None:
+    """Give the queues among *declarations* their settings."""
     async with Client(url) as client:
-        for queue in [each for each in named if isinstance(each, Queue)]:
+        for queue in [each for each in declarations if isinstance(each, Queue)]:
             if Queue(queue.name).matches((await client.queue(queue.name))["settings"]):
                 await client.set_queue(queue.name, **queue.settings)
 

@@ -55,7 +55,7 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
     values: dict[Key, Declaration | Stated] = {}
     owners: dict[Key, dict[str, None]] = {}
     for module, each in objects.items():
-        for declaration in _declarations(each):
+        for declaration in declarations_in(each):
             key = Key("limit" if isinstance(declaration, Limit) else "queue", declaration.name)
             if (other := values.setdefault(key, declaration)) != declaration:
                 raise ConfigurationError(
@@ -75,7 +75,7 @@ def limits_in(objects: Iterable[object]) -> list[Limit]:
         ConfigurationError: there are two different declarations of one name.
     """
     found: dict[str, Limit] = {}
-    for limit in _declarations(list(objects)):
+    for limit in declarations_in(list(objects)):
         if isinstance(limit, Limit) and (other := found.setdefault(limit.name, limit)) != limit:
             raise ConfigurationError(
                 f"the limit {limit.name} is declared twice: {other} and {limit}"
@@ -83,7 +83,7 @@ def limits_in(objects: Iterable[object]) -> list[Limit]:
     return [found[name] for name in sorted(found)]
 
 
-def _declarations(objects: list[object]) -> Iterator[Declaration]:
+def declarations_in(objects: list[object]) -> Iterator[Declaration]:
     """The declarations among *objects*, and in the options and the modules of their handlers."""
     handlers = _handlers(objects)
     homes = dict.fromkeys(handler.function.__module__ for handler in handlers)

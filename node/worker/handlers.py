@@ -6,6 +6,7 @@ import importlib
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from operator import attrgetter
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -50,7 +51,7 @@ def on_thread(handler: Handler[..., Any]) -> Handler[..., Any]:
     """Return the handler, or a copy that does not run in a process."""
     if not getattr(handler, "in_process", False):
         return handler
-    other = handler.using()
+    other = copy(handler)
     other.in_process = False
     return other
 

@@ -55,6 +55,11 @@ def hourly(context) -> str:
     return context.scheduled_for.isoformat()
 
 
+@schedule(every=HOUR)
+@task(process=True)
+def hourly_in_process() -> None: ...
+
+
 def statuses(cluster, handler):
     return [each.status for each in cluster.submitted(handler)]
 
@@ -185,6 +190,14 @@ def test_advance_runs_each_occurrence_of_a_schedule(quorate_cluster):
 
     times = [datetime.fromisoformat(each.result) for each in quorate_cluster.submitted(hourly)]
     assert times == [times[0] + timedelta(hours=number) for number in range(12)]
+
+
+def test_a_handler_keeps_its_schedules_if_it_is_moved_to_a_thread(quorate_cluster):
+    quorate_cluster.serve(hourly_in_process, processes=False)
+
+    quorate_cluster.advance(2 * HOUR)
+
+    assert statuses(quorate_cluster, hourly_in_process) == ["completed"] * 2
 
 
 @pytest.mark.parametrize("per", [None, "tenant"])

@@ -1,5 +1,7 @@
 """The fixture with declared limits and queues, and with handlers that choose their retries."""
 
+from types import ModuleType
+
 import pytest
 
 from quorate import BlockingClient, Limit, Queue, Retry, task
@@ -40,6 +42,21 @@ def test_declared_settings_apply(quorate_cluster, handler):
     quorate_cluster.advance(1.5 * HOUR)
 
     assert completed(quorate_cluster, handler) == 2
+
+
+@pytest.mark.parametrize("options", [{"queue": "reports"}, {"limits": ["crm"]}])
+def test_a_served_module_declares_what_a_handler_only_names(quorate_cluster, options):
+    settings, handlers = ModuleType("settings"), ModuleType("handlers")
+    settings.crm, settings.reports = crm, reports
+    exec("def named(): ...", vars(handlers))  # noqa: S102
+    named = task(**options)(handlers.named)
+    quorate_cluster.serve(named, settings)
+    for _ in range(3):
+        named.submit()
+
+    quorate_cluster.advance(1.5 * HOUR)
+
+    assert completed(quorate_cluster, named) == 2
 
 
 def test_the_test_s_own_settings_replace_declared_ones(quorate_cluster):
