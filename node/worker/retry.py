@@ -31,6 +31,11 @@ class Retry(Exception):
         pause: the name of the limit to pause, or None.
     """
 
+    # A subclass may not call `__init__`.
+    after: float | None = None
+    counts = True
+    pause: str | None = None
+
     def __init__(
         self,
         reason: str = "",

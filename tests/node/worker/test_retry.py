@@ -186,6 +186,14 @@ def test_a_retry_without_a_reason_has_an_error_too():
     assert [failure(each).error for each in (Retry(), Retry("busy"))] == ["Retry", "Retry: busy"]
 
 
+def test_a_subclass_need_not_call_the_constructor_of_retry():
+    class Throttled(Retry):
+        def __init__(self, seconds):
+            self.after = seconds
+
+    assert failure(Throttled(7)).choice == {"retry_after": 7}
+
+
 def test_raise_if_cancelled_raises_what_an_async_handler_gets():
     context = Context()
     context.raise_if_cancelled()
