@@ -18,6 +18,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,
+    OFFSET_MAX,
     OUTPUT_BYTES_MAX,
     OUTPUT_FROM,
     Appended,
@@ -62,7 +63,7 @@ resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
 
 OFFSET = Field(
     "offset",
-    field_types.integer(0, 1 << 53),
+    field_types.integer(0, OFFSET_MAX),
     "How many items this run has sent before. Items that are stored already are skipped, so a "
     "request can be repeated. Send the next batch only after the response to the previous one.",
     is_required=True,

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.output.commands import (
     LOGS_BYTES_MAX,
+    OFFSET_MAX,
     OUTPUT_BYTES_MAX,
     OUTPUT_FROM,
     Appended,
@@ -83,6 +84,8 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
         state.bytes_used += sizes.STREAM_BYTES
         run.logs = Stream(command.lease_token)
     elif run.logs.lease_token != command.lease_token:
+        # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
+        run.logs.dropped = min(run.logs.dropped, OFFSET_MAX)
         run.logs.lease_token, run.logs.start = command.lease_token, run.logs.end
     return _append(state, run.logs, command, LOGS_BYTES_MAX, quota.left_for_details(state))
 

@@ -15,6 +15,7 @@ OUTPUT_FROM = 4  # The first state machine version that has these commands.
 OUTPUT_BYTES_MAX = 1 << 20  # For each task, as `Stream.size` counts it.
 LOGS_BYTES_MAX = 64 << 10
 BATCH_VALUES_MAX = 1_000
+OFFSET_MAX = 1 << 53
 
 
 class Appended(NamedTuple):

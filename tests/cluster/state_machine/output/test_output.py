@@ -223,6 +223,16 @@ def test_a_snapshot_remembers_which_values_are_stored(driver, append):
     assert output(driver, 1, 3).values + logs(driver).lines == (b"x", b"yz", b"new")
 
 
+def test_the_count_of_dropped_lines_does_not_grow_with_each_lease_without_end(driver):
+    for token in (1, 2, 3):
+        driver.do(KeepLogs("a", token, 1 << 53, (b"x",)))
+        driver.do(Release("a", token))
+        driver.worker(f"w{token + 1}")
+
+    assert logs(driver).lines == (b"x",)
+    assert logs(driver).dropped <= (2 << 53) + 1
+
+
 @BOTH
 def test_the_log_shows_no_values(append):
     shown = COMMANDS[append].describe(append("a", 1, 0, (b"secret", b"!")))
