@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetLimit,
     SetQueue,
     SettingsChanged,
+    unknown_limit,
 )
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.records.limit_registry import (
@@ -185,17 +186,12 @@ def delete_limit(state: State, command: DeleteLimit) -> SettingsChanged | Refuse
     key = (command.namespace, command.name)
     limit = state.flow.by_key.get(key)
     if limit is None:
-        return unknown(command.name)
+        return unknown_limit(command.name)
     state.flow.remove(limit)
     pauses.drop_all(state, limit)
     _ask_again(state, key)
     state.happened_to_cluster("limit_deleted", error=f"limit {command.name}")
     return SettingsChanged(command.name)
-
-
-def unknown(name: str) -> Refused:
-    """The refusal of a command for a limit that does not exist."""
-    return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {name}", ("limit_unknown", name))
 
 
 def limit_queue(state: State, namespace: str, queue: Queue) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Noted, Refused
+from quorate.cluster.state_machine.commands import Command, Noted, Refusal, Refused
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 
@@ -64,3 +64,8 @@ class ResumeLimit(Command[Noted | Refused]):
     name: str
     tenant: str | None = None
     namespace: str = DEFAULT_NAMESPACE
+
+
+def unknown_limit(name: str) -> Refused:
+    """The refusal of a command for a limit that does not exist."""
+    return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {name}", ("limit_unknown", name))

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import usage
-from quorate.cluster.state_machine.flow_control.commands import ResumeLimit
+from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, unknown_limit
 from quorate.cluster.state_machine.parts import Clock, Loading, Part, Row, Section, Timer, batches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limit_registry import Limit, Pause
@@ -33,7 +33,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int) -> Refused | No
         return Refused(Refusal.LIMIT_UNUSED, detail)
     limit = state.flow.by_key.get((spec.namespace, name))
     if limit is None:
-        return _unknown(name)
+        return unknown_limit(name)
 
     tenant = spec.tenant if limit.settings.per_tenant else None
     until_ms = state.now.wall_ms + duration_ms
@@ -56,7 +56,7 @@ def resume_limit(state: State, command: ResumeLimit) -> Noted | Refused:
     """End pauses early, and lease the tasks that may start now."""
     limit = state.flow.by_key.get((command.namespace, command.name))
     if limit is None:
-        return _unknown(command.name)
+        return unknown_limit(command.name)
     ended = sorted(
         pause for tenant, pause in limit.pauses.items() if command.tenant in (None, tenant)
     )
@@ -115,10 +115,6 @@ def _tell_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int 
 
 def _subject(name: str, tenant: str | None) -> str:
     return f"limit {name} of the tenant {tenant}" if tenant else f"limit {name}"
-
-
-def _unknown(name: str) -> Refused:
-    return Refused(Refusal.LIMIT_UNKNOWN, f"there is no limit {name}")
 
 
 def _bytes_of(pause: Pause) -> int:

@@ -12,7 +12,7 @@ from typing import ClassVar, NamedTuple
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes as flow_control
-from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue, unknown_limit
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.owners import OWNERS_FROM, Owners, too_early
@@ -76,7 +76,7 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     if item is None:
         if command.kind is Kind.QUEUE:  # Any name is a queue.
             return Disowned(())
-        unknown = flow_control.unknown if command.kind is Kind.LIMIT else schedules.unknown
+        unknown = unknown_limit if command.kind is Kind.LIMIT else schedules.unknown
         return unknown(command.name)
     left = remaining(item.owners, command.owners)
     if left == item.owners:
