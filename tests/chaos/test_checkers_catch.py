@@ -165,6 +165,7 @@ UNSEEN = {
     "chosen-delays-ignored": _UNCHOSEN,
     "origins-compared": _UNCHOSEN,
     "others-limits-paused": _UNCHOSEN,
+    "paused-limits-save": _UNCHOSEN,
     "paused-limits-served": _UNCHOSEN,
     "pauses-lost-in-snapshots": _UNCHOSEN,
     "pauses-not-resumed": _UNCHOSEN,

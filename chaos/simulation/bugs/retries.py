@@ -15,7 +15,7 @@ from quorate.chaos.simulation.bugs.patching import (
     skip_sections,
 )
 from quorate.cluster.state_machine.commands import Noted
-from quorate.cluster.state_machine.flow_control import pauses
+from quorate.cluster.state_machine.flow_control import pauses, savings
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.tasks import Task
@@ -75,6 +75,19 @@ def _paused_limits_served(stack: ExitStack) -> None:
         return self.has_room(share) and self.opens_ms() <= now_ms
 
     replace(stack, Limiter, "admits", lambda _original: admits)
+
+
+@planted("paused-limits-save", removes="a paused limit saves no units", profile=PROFILE)
+def _paused_limits_save(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def may_save(state: State, saver: Task, *args: Any) -> bool:
+            limiters = state.flow.limiters_of(saver.spec)
+            is_paused = any(each.paused_until_ms is not None for each, _ in limiters)
+            return is_paused or bool(original(state, saver, *args))
+
+        return may_save
+
+    replace(stack, savings, "_may_save", make)
 
 
 @planted("others-limits-paused", removes="a task pauses only its own limits", profile=PROFILE)

@@ -10,6 +10,7 @@ from typing import Any
 
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.flow_control import savings, usage
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.machine import StateMachine
@@ -71,6 +72,8 @@ class RetryPromises:
         if any(command.pause is not None for command in chosen.values()):
             self._pauses.update({name: self._shown(name) for name in changed})
         yield from self._check_timers()
+        if self._machine.state.flow.pauses.first is not None:
+            yield from self._check_savings()
 
     def _change(self, command: SetLimit | DeleteLimit | ResumeLimit) -> None:
         name = command.name
@@ -134,6 +137,16 @@ class RetryPromises:
             expected = {owner: end for owner, end in pauses.items() if end > now_ms}
             if (shown := self._shown(name)) != expected:
                 yield "a pause lasts as long as was asked", f"{name}: {shown}, not {expected}"
+
+    def _check_savings(self) -> Iterator[Finding]:
+        state = self._machine.state
+        for task in state.namespace(DEFAULT_NAMESPACE).listing:
+            head = task.spec.head
+            if head is None or head.tasks.first is not task or not usage.is_free(state, task.spec):
+                continue
+            saving = savings.saving_against(state, task)
+            if saving is not None and self.is_paused(saving.saver.spec.plain):
+                yield "a paused limit saves no units", f"{task.id} waits for {saving.saver.id}"
 
     def _owner(self, name: str, spec: TaskSpec) -> str | None:
         return spec.tenant if self._per_tenant.get(name) else None
