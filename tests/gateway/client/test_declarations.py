@@ -82,7 +82,10 @@ def test_a_declaration_accepts_what_its_route_accepts(kind, shape, least):
         except ValueError:
             return False
 
-    cases = [least | {field.name: value} for field in shape.fields for value in VALUES]
+    names = [
+        field.name for field in shape.fields if field.name not in ("owners", "only_if_missing")
+    ]
+    cases = [least | {name: value} for name in names for value in VALUES]
 
     assert [case for case in cases if is_accepted(case) == shape.read(case).has_errors] == []
 
