@@ -74,6 +74,16 @@ NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull}
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Escape lone surrogates in captured output. They would end a run with several processes."""
+    report = yield
+    report.sections = [
+        (title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections
+    ]
+    return report
+
+
 @pytest.fixture(autouse=True)
 def _seeded() -> None:
     """Seed the module `random`, whatever tests this process has run before."""

@@ -99,8 +99,9 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "last_sort_key",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",
         "blocked_waiters", "largest", "tenant", "timer", "used", "waiters",
+        "paused_until_ms",  # A copy of the limit's pause.
     }  # fmt: skip
-    assert set(Limit.__slots__) == {"limiters", "key", "settings", "owners"}
+    assert set(Limit.__slots__) == {"limiters", "key", "settings", "owners", "pauses"}
     assert set(FlowControl.__slots__) == {
         "by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version",
         "overruns",
