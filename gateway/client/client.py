@@ -16,7 +16,13 @@ from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.middleware import Outgoing, entered
 from quorate.gateway.client.schedules import Schedules
-from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.gateway.client.submissions import (
+    Submission,
+    SubmitOptions,
+    Submittable,
+    check_data,
+    submission_of,
+)
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
@@ -119,7 +125,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         outgoing, callers = one_task(submission), self._callers.current()
         with entered(callers.middleware, outgoing):
             caller = callers.of_running_loop()
-            answer = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+            try:
+                answer = await caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+            except TypeError:
+                check_data(outgoing.submissions)
+                raise
         return self._handle_of(answer, submission)
 
     async def submit_many(self, submissions: Iterable[Submission[R]]) -> list[Handle[R]]:
@@ -153,7 +163,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         return entered(self._callers.current().middleware, outgoing)
 
     async def _send_one(self, outgoing: Outgoing) -> Handle[Any]:
-        answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+        try:
+            answer = await self._caller.call("submit", outgoing.tasks[0], extras=outgoing.headers)
+        except TypeError:
+            check_data(outgoing.submissions)
+            raise
         return self._handle_of(answer, outgoing.submissions[0])
 
     def _handle_of(self, answer: Answer, submission: Submission[R]) -> Handle[R]:
@@ -167,7 +181,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
 
     async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:
         body = {"tasks": outgoing.tasks}
-        answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
+        try:
+            answer = await self._caller.call("submit_batch", body, extras=outgoing.headers)
+        except TypeError:
+            check_data(outgoing.submissions)
+            raise
         task_ids = answer.value["task_ids"]
         return [
             Handle(self, task_id, known_index=answer.index, returns=submission.returns)

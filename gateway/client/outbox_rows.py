@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.client import Client, many_tasks
-from quorate.gateway.client.submissions import Submission
+from quorate.gateway.client.submissions import Submission, check_data
 from quorate.gateway.resources.task_options import SUBMISSION
 from quorate.gateway.wire.encoding import pack
 from quorate.gateway.wire.ids import new_id
@@ -72,7 +72,11 @@ def new_row(submission: Submission[Any], client: Client) -> tuple[str, Row]:
         # An id that the application has chosen may be repeated, so it cannot be the table's key.
         row_id = new_id() if "id" in submission.options else body["id"]
         body.setdefault("idempotency_key", key_of(row_id))
-        text = to_text(body)
+        try:
+            text = to_text(body)
+        except TypeError:
+            check_data([submission])
+            raise
         _check(body, characters=len(text))
     trace = json.dumps(outgoing.headers) if outgoing.headers else None
     return str(body["id"]).lower(), Row(row_id, text, trace)

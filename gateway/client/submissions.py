@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -15,11 +15,13 @@ from typing import (
     Unpack,
 )
 
+import msgpack
+
 from quorate.gateway.client.declarations import LimitUnits, Queue, name_of, units_by_name
 from quorate.gateway.schema.timestamps import Duration, PointInTime, in_seconds, of_caller
 from quorate.gateway.wire.annotations import Annotation, shown
 from quorate.gateway.wire.ids import new_id
-from quorate.gateway.wire.values import from_text, to_text
+from quorate.gateway.wire.values import from_text, simplified, to_text
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -121,7 +123,11 @@ class Submission(Generic[R_co]):
         body = self.body()
         if "id" not in self.options:
             del body["id"]
-        return to_text(body)
+        try:
+            return to_text(body)
+        except TypeError:
+            check_data([self])
+            raise
 
     @staticmethod
     def from_json(text: str | bytes) -> Submission[Any]:
@@ -155,6 +161,22 @@ class Submittable(Protocol[P, R_co]):
 
     def submission(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission[R_co]:
         """Return the submission for a call with these arguments."""
+
+
+def check_data(submissions: Iterable[Submission[Any]]) -> None:
+    """Find out why submissions could not be serialized. It repeats that work, so call it only then.
+
+    Raises:
+        TypeError: it names the first task and argument with a value of an unsupported type.
+    """
+    for each in submissions:
+        are_several = each.argument == ALL_ARGUMENTS and isinstance(each.data, dict)
+        arguments: Any = each.data if are_several else {each.argument or "data": each.data}
+        for name, value in arguments.items():
+            try:
+                msgpack.packb(value, default=simplified)
+            except TypeError as error:
+                raise TypeError(f"{each.type}: {name} cannot be sent: {error}") from None
 
 
 def submission_of(
