@@ -21,30 +21,33 @@ from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
 from quorate.node.worker.declared import declared_in, load_objects
 from quorate.node.worker.handlers import load_handlers
+from quorate.node.worker.schedules import Stated
 
 
 def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     """Import and apply the modules. The report has `broken` if no worker could run them."""
     try:
         handlers = load_handlers(modules)
-        declared_in(load_objects(modules))
+        declared = declared_in(load_objects(modules)).values()
     except ConfigurationError as error:
         return {"broken": str(error)}
     except Exception as error:  # noqa: BLE001 - A module may raise anything.
         return {"broken": _traceback_in_modules(error)}
-    report: dict[str, Any] = {"example": example_task(handlers.values()), "changes": []}
+    report: dict[str, Any] = {"changes": []}
+    scheduled = {each.value.task.type for each in declared if isinstance(each.value, Stated)}
 
     async def apply() -> None:
         options = ApplyOptions(prune=True, application=os.environ.get("QUORATE_APPLICATION"))
         async with Client(urls) as client:
             async for change in applied(client, load_objects(modules), options):
                 report["changes"].append(change._asdict())
+            scheduled.update(each["task"]["type"] for each in await client.schedules())
 
     try:
         asyncio.run(apply())
     except QuorateError as error:
         report["unapplied"] = str(error)
-    return report
+    return report | {"example": example_task(handlers.values(), scheduled=scheduled)}
 
 
 def _traceback_in_modules(error: Exception) -> str:

@@ -6,9 +6,11 @@ It calls no handler.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
 from inspect import Parameter
+from operator import itemgetter
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -25,6 +27,7 @@ from quorate.node.worker.tasks import Handler
 
 _TEXT = "Hello World"
 _DEPTH_MAX = 5
+_ID = re.compile(r"(^|_)(id|pk|uuid)$|[a-z]Id$")
 # By the name of a class, so that this module need not import it.
 _SAMPLES: dict[str, object] = {
     "Any": _TEXT, "object": _TEXT, "str": _TEXT, "int": 1, "float": 1.5, "bool": True,
@@ -34,18 +37,29 @@ _SAMPLES: dict[str, object] = {
 }  # fmt: skip
 
 
-def example_task(handlers: Iterable[Handler[..., Any]]) -> dict[str, Any] | None:
+def example_task(
+    handlers: Iterable[Handler[..., Any]], *, scheduled: Collection[str] = ()
+) -> dict[str, Any] | None:
     """The body of a request for the handler that needs the least data, or None if none fits.
 
-    Handlers that require tags are left out, because the workers of `quorate up` have none.
+    People paste the request without reading it, so these handlers are left out:
+
+    - those whose types are *scheduled*, because they often delete or send something;
+    - those that need an id, because a made-up one names either no record or somebody's real one;
+    - those that require tags, because the workers of `quorate up` have none.
+
+    Those with limits come last, because they usually call another service.
     """
-    bodies = [
-        {"type": handler.name, "data": data}
+    fitting = [
+        ((bool(handler.options.get("limits")), _size(data), handler.name), data)
         for handler in handlers
-        if not handler.options.get("requires")
+        if handler.name not in scheduled and not handler.options.get("requires")
         for data in _data_for(handler)
     ]
-    return min(bodies, key=lambda body: (_size(body["data"]), body["type"]), default=None)
+    if not fitting:
+        return None
+    (_, _, type_), data = min(fitting, key=itemgetter(0))
+    return {"type": type_, "data": data}
 
 
 def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
@@ -59,7 +73,14 @@ def _data_for(handler: Handler[..., Any]) -> Iterator[object]:
         handler.read(handler.bind(data))
     except Exception:  # noqa: BLE001 - Annotations and validators may raise anything.
         return
-    yield data
+    if not _has_id(members):
+        yield data
+
+
+def _has_id(data: object) -> bool:
+    return isinstance(data, dict) and any(
+        _ID.search(name) or _has_id(value) for name, value in data.items()
+    )
 
 
 def _sample(hint: Any, depth: int) -> object:

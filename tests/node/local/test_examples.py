@@ -13,7 +13,8 @@ from typing import Literal
 import pydantic
 import pytest
 
-from quorate import task
+from quorate import BlockingClient, Submission, task
+from quorate.node.local.application_process import report_on
 from quorate.node.local.demo import curl_commands
 from quorate.node.local.examples import example_task
 
@@ -29,6 +30,11 @@ class Line:
     note: str = ""
 
 
+@dataclass
+class User:
+    id: int
+
+
 class Order(pydantic.BaseModel):
     lines: list[Line]
     first: Line
@@ -41,6 +47,8 @@ def text(address: str | None) -> None: ...
 def untyped(_context, value): ...
 def several(width: int, mode: Literal["fit", "fill"], dry: bool = False) -> None: ...
 def record(order: Order) -> None: ...
+def by_id(user_id: int) -> None: ...
+def by_inner_id(user: User) -> None: ...
 def unknown(path: Path) -> None: ...
 
 
@@ -62,6 +70,44 @@ def test_the_simplest_handler_that_a_local_worker_runs_is_chosen():
     handlers = [task("a")(several), task("b")(text), task("c", requires=["gpu"])(nothing)]
 
     assert example_task(handlers)["type"] == "b"
+
+
+def test_a_handler_with_a_limit_is_the_last_choice():
+    handlers = [task("a", limits=["mail"])(nothing), task("b")(several)]
+
+    assert example_task(handlers)["type"] == "b"
+
+
+@pytest.mark.parametrize("function", [by_id, by_inner_id])
+def test_no_id_is_made_up(function):
+    assert example_task([task("a")(function)]) is None
+
+
+SCHEDULED = """
+from quorate import schedule, task
+
+@schedule("0 3 * * *")
+@task("clean_up")
+def clean_up(): ...
+
+@task("purge")
+def purge(): ...
+
+@task("greet")
+def greet(name: str): ...
+"""
+
+
+def test_no_type_is_suggested_that_has_a_schedule_in_the_code_or_in_the_cluster(
+    quorate_cluster, tmp_path, monkeypatch
+):
+    (tmp_path / "with_schedules.py").write_text(SCHEDULED)
+    monkeypatch.syspath_prepend(tmp_path)
+    BlockingClient().put_schedule("nightly", Submission("purge"), cron="@daily")
+
+    report = report_on(quorate_cluster.url, ["with_schedules"])
+
+    assert report["example"] == {"type": "greet", "data": "Hello World"}
 
 
 def test_no_task_is_suggested_if_none_can_be_made_up():

@@ -18,12 +18,18 @@ from tests.node.local.test_cluster import read_line, read_until
 PROGRAM = """
 from quorate import Limit, schedule, task
 
+import logging
 print("imported")
 
 @schedule("@yearly", name="yearly-1", arguments={"count": 1})
 @task("version", limits=[Limit("crm", concurrency=1)])
 def version(count: int) -> int:
     return count * 1
+
+@task("greet")
+def greet(name: str) -> str:
+    logging.getLogger("shop").info("greeting")
+    return name
 """
 DEBUGGED = """
 import os
@@ -87,7 +93,9 @@ def test_a_local_cluster_applies_changed_declarations_and_suggests_a_task_that_w
                 commands = read_until(process.stdout, "commands")["text"]
             words = shlex.split(commands)
             suggested = client.call("submit", json.loads(words[words.index("-d") + 1]))
-            assert client.handle(suggested["task_id"]).result(timeout=100) == 1
+            assert client.handle(suggested["task_id"]).result(timeout=100) == "Hello World"
+            kept = client.call("task_logs", {"id": suggested["task_id"]})["lines"]
+            assert [line["message"] for line in kept] == ["greeting"]
 
             file.write_text(changed(2))
             told = read_until(process.stdout, "schedules")["text"]
