@@ -1,8 +1,9 @@
 """Logging to standard error, one line per record.
 
 `QUORATE_LOG=json` makes every line a JSON object. Except on a terminal, line breaks in a message
-or traceback are written as `\\n`, so that a line is always one whole record. The lines of a run end
-with the task's fields, and those of a traced task or request with the trace ids.
+or traceback are written as `\\n`, so that a line is always one whole record. The fields of `extra=`
+follow the message. The lines of a run end with the task's fields, and those of a traced task or
+request with the trace ids.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from quorate.node.terminal import escaped
 
 # Matches addresses and numbers, which are ignored when deciding whether two errors are the same.
 _PLACES = re.compile(r"\S*:\d+\S*|\d+")
+_WORD = re.compile(r'[^\s"=]+')  # A value that needs no quotes in a line of text.
 
 LEVELS = ("debug", "info", "warning", "error")
 TASK_FIELDS = ("task_id", "task_type", "attempt")  # The attributes of a record of a run.
@@ -43,7 +45,7 @@ class LineFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         line = (
             f"{_timestamp(record)} {record.levelname} {self.process_name} {record.name}"
-            f" {record.getMessage()}"
+            f" {record.getMessage()}{extra_text(record)}"
         )
         line += "".join(f" {name}={value}" for name, value in _ids_of(record).items())
         if traceback := _traceback(self, record):
@@ -64,7 +66,8 @@ class TerminalFormatter(logging.Formatter):
                 message = message.removeprefix(repeated)
         if not record.name.startswith("quorate."):
             line += f" {record.name}:"
-        line += f" {message}" + "".join(f" {name}={value}" for name, value in ids.items())
+        line += f" {message}{extra_text(record)}"
+        line += "".join(f" {name}={value}" for name, value in ids.items())
         line = line.replace("\n", "\n    ")  # No line of a message may look like another record.
         if traceback := _traceback(self, record):
             line += f"\n{traceback}"
@@ -89,10 +92,8 @@ class JsonFormatter(logging.Formatter):
         row |= {name: _for_json(value) for name, value in _ids_of(record).items()}
         if traceback := _traceback(self, record):
             row["traceback"] = traceback
-        for key, value in vars(record).items():
-            name = str(key)
-            if name not in _STANDARD and not name.startswith("_"):
-                row[f"extra_{name}" if name in row else name] = _for_json(value)
+        for name, value in _extra_of(record).items():
+            row[f"extra_{name}" if name in row else name] = value
         return escaped(json.dumps(row, ensure_ascii=False))
 
 
@@ -120,6 +121,16 @@ def formatter_for(process_name: str) -> logging.Formatter:
     if _wants_json():
         return JsonFormatter(process_name)
     return TerminalFormatter() if is_on_terminal() else LineFormatter(process_name)
+
+
+def extra_text(record: logging.LogRecord) -> str:
+    """The fields of `extra=` that are not None, such as ` request_id=R9 city="New York"`."""
+    text = ""
+    for name, value in _extra_of(record).items():
+        if value is not None:
+            is_word = isinstance(value, str) and _WORD.fullmatch(value)
+            text += f" {name}={value if is_word else json.dumps(value, ensure_ascii=False)}"
+    return text
 
 
 def is_on_terminal() -> bool:
@@ -217,6 +228,11 @@ def _ids_of(record: logging.LogRecord) -> dict[str, object]:
     if ids := current_ids():
         found["trace_id"], found["span_id"] = ids
     return {name: value for name, value in found.items() if value is not None}
+
+
+def _extra_of(record: logging.LogRecord) -> dict[str, object]:
+    named = ((str(key), value) for key, value in vars(record).items() if key not in _STANDARD)
+    return {name: _for_json(value) for name, value in named if not name.startswith("_")}
 
 
 def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:

@@ -15,6 +15,7 @@ class Run(Protocol):
     task_id: str
     type: str
     attempt: int
+    deliveries: int
 
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.

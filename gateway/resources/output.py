@@ -83,6 +83,7 @@ _LINE_FIELDS: tuple[Field[Any], ...] = (
     Field("level", _NAME, "Such as `warning`.", default="info"),
     Field("logger", _NAME, "The name of the logger.", default=""),
     Field("message", field_types.string, "The text, with any traceback.", is_required=True),
+    Field("run", field_types.integer(0, 1 << 53), "The lease's `deliveries`.", default=0),
 )
 LINES = Field(
     "lines",
@@ -164,6 +165,7 @@ def _appended(committed: Committed[Appended]) -> Reply[AppendedResponse]:
 class _Line(TypedDict):
     time: Time
     attempt: Count
+    run: Annotated[Count, "Which run has logged it. One attempt may have several runs."]
     level: str
     logger: str
     message: str
@@ -186,10 +188,11 @@ async def get_task_logs(call: Call, task_id: str, reading: Reading) -> Reply[Log
 
 def _shown_line(packed: bytes) -> _Line:
     values: Any = decode_stored(packed, Format.MSGPACK)
-    time_ms, attempt, level, logger, message = values
+    time_ms, attempt, level, logger, message, run = values
     return {
         "time": timestamps.written(time_ms),
         "attempt": attempt,
+        "run": run or attempt,
         "level": level,
         "logger": logger,
         "message": message,

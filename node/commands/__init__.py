@@ -71,6 +71,12 @@ COMMANDS = {
     "token": Home("token", "token", "Create access tokens for the HTTP API"),
     "cluster": Home("cluster", "cluster", "Show the nodes; add, remove, restart or upgrade them"),
 }
+# Commands that people expect, and what to say instead.
+HINTS = {
+    "logs": "`quorate task ID` shows a task with its logs, if its worker has --keep-logs.",
+    "result": "`quorate task ID` shows a task with its result.",
+    "status": "`quorate task ID` shows a task, and `quorate cluster` the nodes.",
+}
 
 
 class LazyGroup(click.Group):
@@ -86,6 +92,14 @@ class LazyGroup(click.Group):
             return None if entry is None else _as_command(entry.load())
         module = importlib.import_module(f"{__name__}.{home.module}")
         return _as_command(getattr(module, home.attribute))
+
+    def resolve_command(
+        self, context: click.Context, arguments: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name = arguments[0]
+        if name in HINTS and not context.resilient_parsing and name not in _offered_elsewhere():
+            context.fail(f"No such command {name!r}. {HINTS[name]}")
+        return super().resolve_command(context, arguments)
 
     def format_commands(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
         rows = [(name, home.summary) for name, home in COMMANDS.items()]

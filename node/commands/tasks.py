@@ -79,8 +79,9 @@ def _print_logs(logs: Object | None) -> None:
         return
     if logs["dropped"]:
         echo(f"\n{logs['dropped']:,} earlier lines of the logs are no longer kept")
-    for attempt, lines in groupby(logs["lines"], key=itemgetter("attempt")):
-        echo(f"\nattempt {attempt} logged")
+    # A run that is interrupted, or that asks to run again, uses no attempt.
+    for (attempt, run), lines in groupby(logs["lines"], key=itemgetter("attempt", "run")):
+        echo(f"\nattempt {attempt} logged" + ("" if run == attempt else f" in run {run}"))
         for line in lines:
             echo(f"{line['time']} {line['level'].upper()} {line['logger']} {line['message']}")
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from quorate.gateway.client.current_run import Run, current_run
 from quorate.gateway.schema import timestamps
+from quorate.node.logs import extra_text
 from quorate.node.worker.exceptions import encodable
 
 MESSAGE_CHARACTERS_MAX = 8_000  # So that one line cannot push out all others.
@@ -27,6 +28,11 @@ def keep_logs(keep_line: KeepLine) -> None:
     _keep_line.set(keep_line)
     # Add it for each run, because a program may replace the root logger's handlers at any time.
     logging.root.addHandler(_COLLECTOR)
+
+
+class _WithExtra(logging.Formatter):
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - Python's name.
+        return record.message + extra_text(record)
 
 
 class _Collector(logging.Handler):
@@ -53,6 +59,7 @@ class _Collector(logging.Handler):
         return {
             "time": timestamps.written(round(record.created * 1000)),
             "attempt": run.attempt,
+            "run": run.deliveries,
             "level": encodable(record.levelname.lower())[:_NAME_CHARACTERS_MAX],
             "logger": encodable(record.name)[:_NAME_CHARACTERS_MAX],
             "message": encodable(message),
@@ -65,3 +72,4 @@ def _is_of_worker(record: logging.LogRecord) -> bool:
 
 
 _COLLECTOR = _Collector()
+_COLLECTOR.setFormatter(_WithExtra())

@@ -138,7 +138,9 @@ def test_a_tasks_page_follows_its_output_and_logs(visit: OpenTab) -> None:
         client.release(task_id, run["lease_token"])
         run["lease_token"] = client.lease(worker_id)[0]["lease_token"]
         client.call("emit", run | {"offset": 0, "values": ["Anew"]})
+        client.call("keep_logs", run | {"offset": 0, "lines": [line | {"run": 2}]})
         expect(output).to_have_text("OutputAnew")
+        expect(logs).to_contain_text("Attempt 1, run 2")
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -56,9 +56,10 @@ export function outputPart({ values, earlier }) {
 }
 
 export function logsPart({ lines, dropped }) {
-	const hasRetries = lines.some((line) => line.attempt > 1);
-	const text = lines.map(({ time, attempt, level, logger, message }, at) => {
-		const heading = hasRetries && attempt !== lines[at - 1]?.attempt ? `Attempt ${attempt}\n` : "";
+	const hasRetries = lines.some((line) => line.run > 1);
+	const text = lines.map(({ time, attempt, run, level, logger, message }, at) => {
+		const title = `Attempt ${attempt}${run === attempt ? "" : `, run ${run}`}\n`;
+		const heading = hasRetries && run !== lines[at - 1]?.run ? title : "";
 		const clock = new Date(time).toLocaleTimeString([], { hour12: false });
 		return `${heading}${clock} ${level.toUpperCase()} ${logger} ${message}\n`;
 	});

@@ -169,5 +169,5 @@ async def test_logs_are_shown_with_their_fields(http, queue):
 
     await task.post("logs", offset=0, lines=[line])
 
-    shown = line | {"level": "info", "logger": ""}
+    shown = line | {"level": "info", "logger": "", "run": line["attempt"]}
     assert await task.get("logs") == (200, {"lines": [shown], "dropped": 0})

@@ -14,6 +14,7 @@ from quorate import (
     Context,
     OutputGone,
     Restarted,
+    Retry,
     TaskCancelled,
     TaskFailed,
     task,
@@ -73,6 +74,7 @@ async def test_values_and_logs_are_stored_before_any_outcome(url, client, tell):
     assert line | {"time": ""} == {
         "time": "",
         "attempt": 1,
+        "run": 1,
         "level": "warning",
         "logger": "shop",
         "message": "told 1",
@@ -85,6 +87,23 @@ async def test_logs_are_kept_only_on_request(url, client):
         await handle
 
     assert await lines_of(client, handle) == []
+
+
+async def test_kept_lines_have_their_extra_fields_and_their_run(url, client):
+    @task("twice")
+    def twice(context: Context) -> None:
+        context.log.warning("hello", extra={"request_id": "R9"}, exc_info=KeyError("k"))
+        if context.deliveries == 1:
+            raise Retry(after=0, counts=False)
+
+    async with working(url, twice, keep_logs=True):
+        handle = await client.submit(twice)
+        await handle
+
+    lines = [
+        (each["attempt"], each["run"], each["message"]) for each in await lines_of(client, handle)
+    ]
+    assert lines == [(1, run, "hello request_id=R9\nKeyError: 'k'") for run in (1, 2)]
 
 
 async def test_the_newest_logs_are_kept_with_their_tracebacks(url, client):
