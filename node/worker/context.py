@@ -186,7 +186,7 @@ class Context:
             value: T = self.resources[resource]
         except KeyError:
             raise LookupError(
-                f"the resource {resource.name} is not open: import it by name into a module of the"
+                f"the resource {resource.name} is not open: import its module in a module of the"
                 " worker, or pass it in `resources` of `Worker` or `Context`"
             ) from None
         return value

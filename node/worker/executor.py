@@ -10,7 +10,7 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
@@ -35,6 +35,7 @@ from quorate.node.worker.process_pool import Processes
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_logs import log_with_traceback
+from quorate.node.worker.run_variables import restored
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
@@ -86,7 +87,9 @@ class HandlerRun:
         self._listener = listener
         self._middleware = middleware
         self._output = output
-        self._variables = contextvars.copy_context() if variables is None else variables.copy()
+        self._variables_before = contextvars.copy_context() if variables is None else variables
+        self._variables = self._variables_before.copy()
+        self._variables_of_call: contextvars.Context | None = None
         self._loop = asyncio.get_running_loop()
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
@@ -108,13 +111,12 @@ class HandlerRun:
             return
         handler, context = self._handler, self.context
         enter = partial(entered, self._middleware, context)
-        call = partial(_call, handler, context, self._payload, self._argument, self._in_process)
         if handler.in_process or handler.is_async:
-            work = on_loop(enter, call, context.cancelled)
+            work = on_loop(enter, self._call, context.cancelled)
             self._follow(self._loop.create_task(work, context=self._variables))
         else:
             name = f"{handler.name} {context.task_id}"
-            self._follow(on_thread(enter, call, self._variables, name=name))
+            self._follow(on_thread(enter, self._call, self._variables, name=name))
 
     def stop(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop. The listener still gets its outcome.
@@ -126,10 +128,14 @@ class HandlerRun:
             self._output.discard()
         if self._is_stopped:
             return
-        self._variables.copy().run(self._log_stop, reason)
+        self.variables_for_logs().run(self._log_stop, reason)
         self.context.cancelled.set(reason)
         if isinstance(self._work, asyncio.Task):  # A thread cannot be cancelled.
             self._work.cancel()
+
+    def variables_for_logs(self) -> contextvars.Context:
+        """A copy of the run's context variables, with those that middleware has reset since."""
+        return restored(self._variables_before, self._variables_of_call, self._variables)
 
     async def abandon(self) -> None:
         """Stop the handler and wait until it has ended. A thread is left to end by itself.
@@ -155,6 +161,14 @@ class HandlerRun:
         work.cancel()
         await asyncio.wait([work], timeout=END_SECONDS)
 
+    def _call(self) -> Any:
+        """Call the handler with the task's data. Except on a thread, the result is awaitable."""
+        self._variables_of_call = contextvars.copy_context()
+        arguments = self._handler.bind(self._payload, self._argument)
+        if self._handler.in_process:  # The handler's process converts its arguments itself.
+            return self._in_process(arguments)
+        return self._handler.call(self.context, arguments)
+
     def _in_process(self, arguments: dict[str, Any]) -> Awaitable[Any]:
         return self._processes.run(
             self._handler,
@@ -176,7 +190,7 @@ class HandlerRun:
             outcome = STOPPED  # A handler on a thread has raised it.
         elif error is not None:
             outcome = self._judge_start(failure(error))
-            self._variables.copy().run(self._log, outcome, error)
+            self.variables_for_logs().run(self._log, outcome, error)
         elif isinstance(result := work.result(), Unfinished):
             self._continue(result)
             return
@@ -276,20 +290,6 @@ def _context_of(
         on_progress=reporter.on_progress,
         on_checkpoint=reporter.on_checkpoint,
     )
-
-
-def _call(
-    handler: Handler[..., Any],
-    context: Context,
-    payload: Any,
-    argument: str | None,
-    in_process: Callable[[dict[str, Any]], Awaitable[Any]],
-) -> Any:
-    """Call the handler with the task's data. The result is awaitable unless it runs on a thread."""
-    arguments = handler.bind(payload, argument)
-    if handler.in_process:  # The handler's process converts its arguments itself.
-        return in_process(arguments)
-    return handler.call(context, arguments)
 
 
 class _Reporter:

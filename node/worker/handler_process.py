@@ -13,6 +13,7 @@ import os
 import socket
 import sys
 import threading
+import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -29,6 +30,7 @@ from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
 from quorate.node.worker.context import Context, NotStarted
+from quorate.node.worker.exceptions import message_of
 from quorate.node.worker.handlers import import_module
 from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.open_resources import ProcessResources
@@ -43,6 +45,7 @@ from quorate.node.worker.output import emitted
 from quorate.node.worker.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.run_logs import mark_records
+from quorate.node.worker.run_variables import portable
 from quorate.node.worker.sentry_scopes import in_own_scopes
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
@@ -81,7 +84,8 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 around: list[Middleware[Context]] = [partial(continued, trace), in_own_scopes]
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)
-                reporter.finish(_run((module, name), context, arguments, setup, around))
+                inside = [reporter.send_variables] if setup.get("middleware") else []
+                reporter.finish(_run((module, name), context, arguments, setup, around, inside))
 
 
 def _prepare(place: Place, setup: ProcessSetup, resources: Mapping[Resource[Any], Any]) -> None:
@@ -130,6 +134,12 @@ class _Reporter:
         """A middleware: send the lines that the run logs."""
         keep_logs(partial(self._send, "line"))
 
+    def send_variables(self, _context: Context) -> None:
+        """A middleware: send what the others have set, for the worker's log lines about the run."""
+        for each in portable():
+            with suppress(OverflowError, TypeError, UnicodeError):  # msgpack has no such value.
+                self._send("variable", each)
+
     def say(self, state: str) -> None:
         """Say that the process is `ready` for a handler, or has `begun` a run."""
         self._send(state)
@@ -161,14 +171,16 @@ def _run(
     arguments: dict[str, Any],
     setup: ProcessSetup,
     around: Sequence[Middleware[Context]],
+    inside: Sequence[Middleware[Context]],
 ) -> Outcome:
+    """Run the handler. The program's middleware comes between *around* and *inside*."""
     try:
         # Import outside the run, so that later runs inherit the context variables that modules set.
         handler, own = _load(place, setup)
         # Check again, because this process may have imported a newer version of the handler than
         # the worker did.
         handler.check(arguments)
-        middleware = (*around, *own)
+        middleware = (*around, *own, *inside)
         return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))
@@ -191,11 +203,29 @@ def _call(
 
 
 def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Middleware[Context]]]:
-    """Import the handler and the program's middleware."""
-    for module in setup.get("modules", ()):
-        import_module(module)
-    own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
-    return _find(*place), own
+    """Import the handler and the program's middleware.
+
+    Raises:
+        NotStarted: that failed, for example because a file has changed since the worker started.
+    """
+    try:
+        for module in setup.get("modules", ()):
+            import_module(module)
+        own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
+        return _find(*place), own
+    except NotStarted:
+        raise
+    except (Exception, SystemExit) as error:
+        reason = f"{type(error).__name__}: {message_of(error)}{_line_of(error)}"
+        raise NotStarted(f"the handler's process cannot import its modules: {reason}") from error
+
+
+def _line_of(error: BaseException) -> str:
+    """Where in a module's own code *error* was raised. A SyntaxError says so itself."""
+    frames = [each for each in traceback.extract_tb(error.__traceback__) if each.name == "<module>"]
+    if not frames or isinstance(error, SyntaxError):
+        return ""
+    return f" ({frames[-1].filename}, line {frames[-1].lineno})"
 
 
 def _find(module: str, name: str) -> Handler[..., Any]:

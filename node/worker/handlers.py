@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.logs import enable_loggers
+from quorate.node.worker.imports import with_imported
 from quorate.node.worker.middleware import RunMiddleware
 from quorate.node.worker.resources import Resource, offers_resource
 from quorate.node.worker.tasks import Handler
@@ -69,10 +70,12 @@ def handlers_in(modules: Iterable[ModuleType]) -> dict[str, Handler[..., Any]]:
 def surroundings_in(
     module_names: Iterable[str], handlers: Iterable[Handler[..., Any]] = ()
 ) -> Surroundings:
-    """Collect the resources and middleware of imported modules, and of those of *handlers*."""
+    """Collect what these loaded modules have, and those of *handlers*.
+
+    Resources and middleware may also be in any module of the application that these import.
+    """
     names = dict.fromkeys((*module_names, *(each.function.__module__ for each in handlers)))
-    namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in names)
-    values = {id(value): value for each in namespaces for value in list(each.values())}.values()
+    values = _values_in(with_imported(names))
     resources = dict.fromkeys(
         value.__quorate_resource__() for value in values if offers_resource(value)
     )
@@ -82,7 +85,7 @@ def surroundings_in(
         if is_middleware and not any(_is_same(value.function, o.function) for o in middleware):
             middleware.append(value)
     in_order = attrgetter("number")
-    limits = [value for value in values if type(value) is Limit]
+    limits = [value for value in _values_in(names) if type(value) is Limit]
     return Surroundings(sorted(resources, key=in_order), sorted(middleware, key=in_order), limits)
 
 
@@ -136,6 +139,11 @@ def import_module(name: str) -> ModuleType:
     if is_new:
         enable_loggers()
     return module
+
+
+def _values_in(module_names: Iterable[str]) -> list[Any]:
+    namespaces = (getattr(sys.modules.get(name), "__dict__", {}) for name in module_names)
+    return list({id(value): value for each in namespaces for value in list(each.values())}.values())
 
 
 def _is_for_worker(value: object) -> bool:

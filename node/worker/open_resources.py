@@ -52,6 +52,11 @@ class WorkerResources:
         self._held: list[_Held] = []
 
     @property
+    def declared(self) -> list[Resource[Any]]:
+        """The resources, in the order in which they are opened."""
+        return list(self._sources)
+
+    @property
     def replaced(self) -> list[str]:
         """The names of the resources that something else replaces."""
         return [each.name for each, source in self._sources.items() if source is not each]

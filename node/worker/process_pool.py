@@ -29,6 +29,7 @@ from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, is_stopped
 from quorate.node.worker.output import RunOutput
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.run_variables import adopt
 from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
@@ -100,7 +101,8 @@ class Processes:
         Raises:
             GiveUp: the handler raised it, or cannot run in a process at all.
             Retry: the handler raised it.
-            NotStarted: no process could be started, or it has no handler for these arguments.
+            NotStarted: no process could be started, or it cannot import the handler, or that does
+                not take these arguments.
             ProcessNotReady: starting a process takes too much of the task's *timeout_seconds*.
             ProcessFailedError: the handler raised an exception, or its process died.
         """
@@ -364,6 +366,8 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
             context.emit(value)
             if output is not None:  # The handler waits as soon as its socket is full.
                 await output.wait_while_full()
+        case "variable":
+            adopt(*value)
         case "line" if output is not None:
             output.keep_line(value)
         case _:

@@ -20,13 +20,16 @@ _numbers = itertools.count()
 class Resource(Generic[T_co]):
     """A value that a worker opens once, and that handlers get with `context.get`."""
 
-    def __init__(self, function: Callable[[], Any], *, name: str | None = None) -> None:
-        """*name* is for messages. By default it is `module.function`.
+    def __init__(
+        self, function: Callable[[], Any], *, name: str | None = None, is_outbox: bool = False
+    ) -> None:
+        """*name* and *is_outbox* are for messages. By default the name is `module.function`.
 
         Raises:
             TypeError: *function* is not a generator function without parameters.
         """
         self.name = name or name_of(function)
+        self.is_outbox = is_outbox
         self.number = next(_numbers)  # Resources are opened in the order of their definitions.
         inner = inspect.unwrap(function)
         self.is_async = inspect.isasyncgenfunction(inner)

@@ -186,6 +186,7 @@ class TaskWorker:
         """
         self._loop = asyncio.get_running_loop()
         mark_records()
+        self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
         self._process_middleware: Sequence[Middleware[Context]] = (
@@ -207,6 +208,17 @@ class TaskWorker:
                     await unless_set(self._is_stopping, creating)
                 if not self._is_stopping.is_set():
                     await self._work()
+
+    def _log_contents(self) -> None:
+        resources = self._resources.declared
+        contents = {
+            "task types": sorted(self._handlers),
+            "resources": [each.name for each in resources if not each.is_outbox],
+            "middleware": [each.name for each in self._own_middleware],
+            "outboxes": [each.name for each in resources if each.is_outbox],
+        }
+        parts = (f"{kind}: {', '.join(names) or 'none'}" for kind, names in contents.items())
+        log.info("%s", "; ".join(parts))
 
     async def _work(self) -> None:
         keeps_logs = self._settings.keep_logs
@@ -348,7 +360,8 @@ class TaskWorker:
         """A task has finished running."""
         run = self._runs.pop(token, None)
         if run is not None and log.isEnabledFor(self._end_level):
-            log_end(self._end_level, run.context, outcome, self._session.leases.seconds_run(token))
+            seconds = self._session.leases.seconds_run(token)
+            run.variables_for_logs().run(log_end, self._end_level, run.context, outcome, seconds)
         if isinstance(outcome, Failed) and outcome.interrupted and not self._session.is_draining:
             self._loop.call_later(STOP_SIGNAL_SECONDS, self._finish, token, outcome)
         else:

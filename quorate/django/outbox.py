@@ -63,7 +63,7 @@ class Outbox:
             with self._relay().sweeping():
                 yield
 
-        return Resource(sweeping, name=f"outbox of TASKS[{self._backend!r}]")
+        return Resource(sweeping, name=f"outbox of TASKS[{self._backend!r}]", is_outbox=True)
 
     def _announce(self, row_id: str) -> None:
         relay = self._relay()

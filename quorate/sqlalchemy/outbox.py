@@ -160,7 +160,7 @@ class Outbox:
             with self._relay(self._engine).sweeping():
                 yield self
 
-        return Resource(sweeping, name=repr(self))
+        return Resource(sweeping, name=repr(self), is_outbox=True)
 
     def _add(self, session: Session | sa.Connection, task_id: str, row: Row) -> str:
         connection = self._connection_of(session) if isinstance(session, Session) else session

@@ -220,6 +220,38 @@ async def test_a_process_that_does_not_start_costs_no_attempt(monkeypatch, progr
             await pool.run(where, Context(), {"_data": None})
 
 
+CHANGING = """
+from quorate import task
+
+@task("changing", process=True)
+def changing():
+    return "done"
+"""
+
+
+async def test_a_process_that_cannot_import_the_handler_has_not_started_the_task(
+    tmp_path, monkeypatch
+):
+    file = tmp_path / "changing_module.py"
+    file.write_text(CHANGING)
+    monkeypatch.syspath_prepend(tmp_path)
+    changing = importlib.import_module("changing_module").changing
+    mistakes = {
+        "def broken(:": r"SyntaxError: .*changing_module\.py, line 1",
+        "\nimport no_such_module": r"ModuleNotFoundError: .*changing_module\.py, line 2",
+        "raise SystemExit(3)": "SystemExit: 3",
+    }
+
+    async with processes() as pool:
+        for source, reason in mistakes.items():
+            file.write_text(source)
+            with pytest.raises(NotStarted, match=f"cannot import its modules: {reason}"):
+                await pool.run(changing, Context(), {})
+        file.write_text(CHANGING)
+
+        assert await pool.run(changing, Context(), {}) == "done"
+
+
 SLOW_TO_START = """
 import os, time
 from quorate import resource, task

@@ -14,6 +14,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date
+from pathlib import Path
 
 import pytest
 
@@ -67,6 +68,15 @@ def test_a_line_ends_with_the_fields_of_its_run():
     line = LineFormatter("worker1").format(record_of(**RUN))
 
     assert line.endswith(" shop charged task_id=a1 task_type=pay attempt=2")
+
+
+@pytest.mark.parametrize("formatter", [LineFormatter("worker1"), TerminalFormatter()])
+def test_text_has_the_extra_fields_after_the_message(formatter):
+    extra = {"request_id": "R9", "city": "New\nYork", "cents": 5, "user": None, "_own": 1}
+
+    line = formatter.format(record_of(**extra))
+
+    assert line.endswith(r' charged request_id=R9 city="New\nYork" cents=5')
 
 
 def test_json_keeps_what_extra_has_whatever_it_is():
@@ -168,6 +178,54 @@ def test_the_logging_of_a_module_applies_and_prints_each_line_once(
     done = command_line.run("worker", "shop", "--check", **variables)
 
     assert re.fullmatch(f"{line}\n", done.stderr)
+
+
+# Many programs reset their variables, which must not take them from the line about a failure.
+RESETTING = """
+import request_ids
+from quorate import middleware
+
+user = request_ids.ContextVar("user", default=None)
+logging.root.handlers[0].addFilter(lambda record: vars(record).update(user=user.get()) or True)
+
+@middleware
+def resetting(context):
+    token = user.set(7)
+    try:
+        yield
+    finally:
+        user.reset(token)
+"""
+
+
+@pytest.mark.slow
+def test_the_manuals_request_id_is_in_all_lines_of_each_kind_of_handler(
+    quorate_cluster, command_line
+):
+    page = (Path(__file__).parents[3] / "docs/around-handlers.md").read_text()
+    recipe = re.search(r"## Request ids.*?```python\n(.*?)```", page, re.DOTALL)[1]
+    (command_line.directory / "request_ids.py").write_text(recipe)
+    (command_line.directory / "shop.py").write_text(PROGRAM + RESETTING)
+    url = quorate_cluster.url
+
+    with (
+        command_line.running("worker", "shop", "--url", url, "--keep-logs") as worker,
+        BlockingClient(url) as client,
+    ):
+        types = ("loop", "thread", "process")
+        handles = [
+            client.submit(each, 0, max_attempts=1, meta={"request_id": each}) for each in types
+        ]
+        ended = [each.ended(timeout=END_SECONDS) for each in handles]
+        kept = [client.call("task_logs", {"id": each.id})["lines"] for each in handles]
+        lines = output_of(worker).splitlines()
+
+    for each, (line,) in zip(ended, kept, strict=True):
+        fields = f"request_id={each['type']} user=7"
+        charging, failed = (line for line in lines if f"task_id={each['id']}" in line)
+        assert f" charging cents=0 {fields} " in charging
+        assert f" failed in attempt 1 {fields} " in failed
+        assert line["message"] == f"charging cents=0 {fields}"
 
 
 # Django refuses to use its database on an event loop.
