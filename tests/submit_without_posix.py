@@ -4,6 +4,7 @@ Usage: submit_without_posix.py URL. It prints the results. The libraries are imp
 they would choose their code for Windows, which cannot run here.
 """
 
+import asyncio
 import importlib
 import os
 import select
@@ -14,7 +15,7 @@ import time
 from datetime import date
 
 LIBRARIES = (
-    "aiohttp", "asyncio", "msgpack", "msgspec", "multiprocessing", "pydantic.type_adapter", "ssl",
+    "aiohttp", "msgpack", "msgspec", "multiprocessing", "pydantic.type_adapter", "ssl",
     "subprocess", "tempfile", "uuid", "zoneinfo", "sentry_sdk", "sqlalchemy.orm",
     "sqlalchemy.ext.asyncio", "opentelemetry.sdk.trace",
 )  # fmt: skip
@@ -55,7 +56,8 @@ def main(url):
 
     quorate.configure(url)
     handle = echo.submit(date(2030, 1, 31))
-    later = sys.modules["asyncio"].run(echo.asubmit(date(2030, 2, 1)))
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        later = runner.run(echo.asubmit(date(2030, 2, 1)))
     results = (
         handle.result(timeout=60),
         quorate.BlockingClient().handle(later.id).result(timeout=60),

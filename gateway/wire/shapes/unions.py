@@ -87,14 +87,17 @@ class Choice(Composite):
         """Choose the option whose value has exactly this plain form."""
         found = {}
         for shape in options:
+            prepared = shape.prepared(data)  # If a part is ambiguous, so is the whole.
             with suppress(ValueError, TypeError, OverflowError):
-                prepared = shape.prepared(data)
                 value = self._shape_of.converter(shape)(prepared)
-                if plain(value) == data:
+                if len(options) == 1 or plain(value) == data:
                     found[type(value), repr(value)] = prepared, value
+        records = [shape for shape in options if isinstance(shape, Record) and shape.knows(data)]
+        # A dataclass that gets its aliases from the model around it cannot be tried alone.
+        is_untried = any(shape.has_own_keys and not shape.is_pydantic for shape in records)
+        if len(records) > 1 and (is_untried or not found):
+            raise ValueError("several classes of the union have these fields")
         if not found:  # Perhaps another version of the program has written it.
-            if sum(isinstance(shape, Record) and shape.knows(data) for shape in options) > 1:
-                raise ValueError("several classes of the union have these fields")
             return options[0].prepared(data) if len(options) == 1 else data
         prepared, value = next(iter(found.values()))
         try:

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from pydantic import AfterValidator, BaseModel, Field, RootModel
 
@@ -339,6 +339,9 @@ def test_values_of_generated_types_arrive_equal_or_are_refused(seed):
 
 
 @given(st.integers(0, 2**32))
+@example(2102)
+@example(2471)
+@example(3541)
 def test_results_of_generated_types_arrive_equal_or_stay_plain(seed):
     hint, values, has_union = generated(seed)
 

@@ -133,7 +133,7 @@ def test_an_exception_whose_attributes_raise_has_its_frames() -> None:
 
     assert described["attributes"] == {"args": [5]}
     assert "in raise_" in described["traceback"]
-    assert described["traceback"].endswith("Endless: 5\n")
+    assert "Endless: 5\n" in described["traceback"]  # Newer Pythons add a line about its notes.
 
 
 def test_of_a_deep_stack_the_innermost_frames_are_kept() -> None:
