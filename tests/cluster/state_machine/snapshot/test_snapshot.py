@@ -105,6 +105,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(FlowControl.__slots__) == {
         "by_key", "listing", "now_ms", "postponed", "sub_queues", "timers", "version",
         "overruns",
+        "pauses",  # An index of the limits' pauses.
         "unknown_uses",  # It serves only for warnings.
     }  # fmt: skip
     assert set(Tenants.__slots__) == {"by_name", "clock", "starts", "weights"}
