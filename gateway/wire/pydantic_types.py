@@ -22,6 +22,7 @@ from typing import (
     is_typeddict,
 )
 
+import msgpack
 import typing_extensions
 from pydantic import (
     AfterValidator,
@@ -120,8 +121,10 @@ def _despite_strictness(adapter: TypeAdapter[Any], value: object, error: Validat
     if not any(each["type"].endswith(("_type", "_of")) for each in error.errors()):
         raise error
     try:
+        # JSON would undo the choice of an `IntEnum` or a `StrEnum` that a shape has put in.
+        msgpack.packb(value, strict_types=True)
         text = json.dumps([value], allow_nan=False)
-    except (TypeError, ValueError):  # It has bytes, for example.
+    except (TypeError, ValueError, OverflowError):  # It has bytes, for example.
         return adapter.validate_python((value,), strict=False)[0]
     try:
         return adapter.validate_json(text)[0]
