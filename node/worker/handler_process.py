@@ -209,15 +209,16 @@ def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Mi
         NotStarted: that failed, for example because a file has changed since the worker started.
     """
     try:
+        handler = _find(*place)  # First, because its module may set up what the others need.
         for module in setup.get("modules", ()):
             import_module(module)
         own = [getattr(import_module(module), name) for module, name in setup.get("middleware", ())]
-        return _find(*place), own
     except NotStarted:
         raise
     except (Exception, SystemExit) as error:
         reason = f"{type(error).__name__}: {message_of(error)}{_line_of(error)}"
         raise NotStarted(f"the handler's process cannot import its modules: {reason}") from error
+    return handler, own
 
 
 def _line_of(error: BaseException) -> str:
