@@ -94,8 +94,10 @@ class Choice(Composite):
                     found[type(value), repr(value)] = prepared, value
         records = [shape for shape in options if isinstance(shape, Record) and shape.knows(data)]
         # A dataclass that gets its aliases from the model around it cannot be tried alone.
+        # Pydantic also reads an object as a NamedTuple.
         is_untried = any(shape.has_own_keys and not shape.is_pydantic for shape in records)
-        if len(records) > 1 and (is_untried or not found):
+        has_tuple = any(hasattr(shape.hint, "_fields") for shape in self._options)
+        if (len(records) > 1 and (is_untried or not found)) or (is_untried and has_tuple):
             raise ValueError("several classes of the union have these fields")
         if not found:  # Perhaps another version of the program has written it.
             return options[0].prepared(data) if len(options) == 1 else data

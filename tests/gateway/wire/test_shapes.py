@@ -343,6 +343,7 @@ def test_values_of_generated_types_arrive_equal_or_are_refused(seed):
 @example(2471)
 @example(3541)
 @example(4863)
+@example(5677)
 def test_results_of_generated_types_arrive_equal_or_stay_plain(seed):
     hint, values, has_union = generated(seed)
 
