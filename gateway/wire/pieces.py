@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import json
+import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -22,6 +23,7 @@ _ARRAYS = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))  # The first bytes of msgp
 _MAPS = frozenset((*range(0x80, 0x90), 0xDE, 0xDF))
 _HEADER_BYTES_MAX = 5
 _decoder: Any = json.decoder  # Its parsers of arrays and objects have no published types.
+_NO_ARRAY_HOOK = (None,) if sys.version_info >= (3, 15) else ()  # A further argument of the first.
 
 
 class Opened(NamedTuple):
@@ -139,7 +141,7 @@ class JsonDecoder(json.JSONDecoder):
                 value, size = scan_whole(text[start : start + characters_max], 0)
                 return value, start + size
             if first == "[":
-                return _decoder.JSONArray((text, start + 1), inner)
+                return _decoder.JSONArray((text, start + 1), inner, *_NO_ARRAY_HOOK)
             return _decoder.JSONObject((text, start + 1), True, inner, None, members)
 
         inner = self._scanner(characters_max // 2) if characters_max > 2 else scan
