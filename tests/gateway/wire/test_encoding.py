@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 
 import msgpack
 import pytest
@@ -24,7 +25,7 @@ from quorate.gateway.wire.encoding import (
     is_same,
     json_bytes_min,
 )
-from quorate.gateway.wire.offload import INLINE_BYTES_MAX
+from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 integers = st.integers(INTEGER_MIN, INTEGER_MAX)
 floats = st.floats(allow_nan=False, allow_infinity=False)
@@ -190,13 +191,17 @@ async def test_the_loop_runs_only_while_long_payloads_are_converted_to_another_f
 ) -> None:
     contents = ["x" * size, b"y"]
     stored = [Stored(encode(content, stored_in), stored_in) for content in contents]
-    has_run = asyncio.Event()
+    has_run = threading.Event()
+    # Keep the thread busy. Newer Pythons do not yield if its work ends before it is awaited.
+    busy = asyncio.create_task(run_on_thread(has_run.wait))
+    await asyncio.sleep(0)
     asyncio.get_running_loop().call_soon(has_run.set)
 
     body = await encoding.written(stored, written_in)
 
     assert decode_stored(body, written_in) == contents
     assert has_run.is_set() == (stored_in is not written_in and size == INLINE_BYTES_MAX)
+    await busy
 
 
 @given(value=values, spaces=st.sampled_from([None, 1, "\t"]), is_ascii=st.booleans())
