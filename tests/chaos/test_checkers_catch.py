@@ -60,6 +60,7 @@ _UNREPAIRED = "no row tells whether a damaged file was found and replaced"
 _UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
 _UNCHOSEN = "the history does not record origins, or the retries that handlers choose"
+_UNREAD = "the history does not record output and logs"
 UNSEEN = {
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
@@ -111,6 +112,17 @@ UNSEEN = {
     "owners-lost-in-snapshots": _UNOWNED,
     "owners-overruled": _UNOWNED,
     "workers-replace-limits": _UNOWNED,
+    "batches-stored-twice": _UNREAD,
+    "earlier-logs-lost": _UNREAD,
+    "gaps-hidden": _UNREAD,
+    "late-output-refused": _UNREAD,
+    "output-ends-early": _UNREAD,
+    "output-lost-in-snapshots": _UNREAD,
+    "output-not-counted": _UNREAD,
+    "output-unfenced": _UNREAD,
+    "restarts-hidden": _UNREAD,
+    "runs-mixed": _UNREAD,
+    "streams-unbounded": _UNREAD,
     "overruns-overlap": _UNSCHEDULED,
     "keys-out-of-order": _UNLIMITED,
     "keys-shared": _UNLIMITED,
