@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.calendar import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.stopwatch import Stopwatch
+from quorate.cluster.transport.connection import PeerConnection
 
 logger = logging.getLogger(__name__)
 
@@ -63,9 +64,8 @@ class MajorityClock:
         self._has_begun = False
         self._offset_ms = self._asked_ms = None
 
-    def follow_leader(self) -> None:
-        """On a follower, keep the stopwatch in step with the leader's."""
-        connection = self._driver.leader_connection
+    def follow_leader(self, connection: PeerConnection | None) -> None:
+        """On a follower, keep the stopwatch in step with that of the leader on *connection*."""
         if connection is not None and (measured := connection.clock.measured(self._loop_ms())):
             self.stopwatch.adjust_to(measured, delay_ms=connection.clock.delay_ms)
 
@@ -115,6 +115,10 @@ class MajorityClock:
             self.stopwatch.is_complete = True
             self._driver.mesh.ask_clocks()  # The pings carry the measurement to the followers.
         return elapsed_ms > 0, command
+
+    def is_unmeasured(self) -> bool:
+        """Whether the followers have no measurement from which a next leader could continue."""
+        return not self.stopwatch.is_complete and self._machine.version >= DATES_FROM
 
     def may_be_behind(self) -> bool:
         """Whether `follow` may soon jump forward: a majority's clocks are ahead, or not known."""

@@ -46,6 +46,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.auth import Security
+from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
 
 R = TypeVar("R")
@@ -112,7 +113,7 @@ class Replica:
             sequencer=self._sequencer,
             origin=f"{settings.node_id}/{host.token()}",  # Different after each start.
         )
-        self._leadership: tuple[object, ...] = ()
+        self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False
         self._applied_term = 0
         self._next_checks_at = 0.0
@@ -198,6 +199,8 @@ class Replica:
         engine = self._engine
         leadership = (engine.term, engine.leader, self._driver.leader_connection)
         if leadership != self._leadership:
+            # The last ping of a leader that is gone may be newer than the last regular check.
+            self._clock.follow_leader(self._leadership[2])
             self._leadership = leadership
             self._leader_changed()
         if engine.is_serving != self._was_serving:
@@ -479,7 +482,7 @@ class Replica:
         if self._was_serving:
             self._maintenance.look()
         else:
-            self._clock.follow_leader()
+            self._clock.follow_leader(self._driver.leader_connection)
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         if channel is Channel.SNAPSHOT:

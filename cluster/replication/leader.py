@@ -9,7 +9,8 @@ The leader gives each entry two timestamps. *Cluster time* continues from the la
 so it does not advance while there is no leader. *Wall time* comes from `clock.py`. A new leader
 appends no command until its wall time includes the time that has passed since the last entry.
 Otherwise, the jump forward would cut short the delays and lifetimes of the first new tasks. For the
-same reason, a leader checks the members' clocks again after its own clock has jumped.
+same reason, a leader checks the members' clocks again after its own clock has jumped, and sends its
+measurement of wall time to the followers before the first entry that depends on it.
 """
 
 from __future__ import annotations
@@ -213,7 +214,7 @@ class Sequencer:
 
     def append_entries(self) -> None:
         """Append the accepted commands to the log, stamped with cluster time and wall time."""
-        self._is_clock_behind |= self._clock.detect_jump()
+        self._is_clock_behind |= self._clock.detect_jump() or self._clock.is_unmeasured()
         if self._is_clock_behind and not self._catch_up_clock():
             return
         while self._intake:

@@ -18,13 +18,13 @@ DAY_MS = 24 * HOUR_MS
 class Clocks:
     """A cluster with a task that is delayed by a day, and the steps that happen to its clocks."""
 
-    def __init__(self, stage, *, error_ms=0, version=None):
+    def __init__(self, stage, *, error_ms=0, version=None, age_seconds=0.7):
         self.stage = stage
         for node in stage.nodes if version else ():
             node._settings = replace(node._settings, newest_version=version)
         stage.do("skew_all", error_ms)
         leader = stage.form()
-        stage.run(0.7)
+        stage.run(age_seconds)
         task = NewTask.of("tomorrow", "echo", b"", "text/plain", delay_ms=DAY_MS)
         stage.call(leader, lambda replica: replica.propose(Submit((task,))))
         self._began = self._times()
@@ -107,6 +107,16 @@ def test_clocks_may_be_corrected_one_by_one_beginning_with_the_leader(three):
 def test_clocks_may_be_corrected_while_there_is_no_leader(three):
     clocks = Clocks(three, error_ms=-2 * DAY_MS)
     three.run(2.0)
+
+    clocks.leader.kill()
+    clocks.set(0)
+
+    clocks.check()
+
+
+@pytest.mark.parametrize("age_seconds", [0, 0.05, 0.09])
+def test_the_time_survives_a_leader_that_dies_right_after_the_first_task(three, age_seconds):
+    clocks = Clocks(three, error_ms=-2 * DAY_MS, age_seconds=age_seconds)
 
     clocks.leader.kill()
     clocks.set(0)
