@@ -16,6 +16,7 @@ class Run(Protocol):
     type: str
     attempt: int
     deliveries: int
+    lease_token: int
 
 
 # The worker sets this to the `Context` of each run, in the run's own context variables.

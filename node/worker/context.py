@@ -79,7 +79,7 @@ class TaskLog(logging.LoggerAdapter[logging.Logger]):
         return f"task {task_id}: {msg}", kwargs
 
 
-def _ignore(_value: Any) -> None:
+def ignore(_value: Any) -> None:
     """Do nothing. This is the default callback, for a context that a test creates."""
 
 
@@ -127,6 +127,7 @@ class Context:
     All methods can be called from any thread, and only `emit` may wait for the cluster.
     """
 
+    # A worker sets each field itself, without the constructor: see `_context_of` in `executor.py`.
     task_id: str = ""
     type: str = ""
     queue: str = "default"
@@ -146,9 +147,9 @@ class Context:
     cancelled: Cancellation = field(default_factory=Cancellation)
     # The value of each resource. A test can pass its own: `Context(resources={http: fake})`.
     resources: Mapping[Resource[Any], Any] = field(default_factory=dict, repr=False)
-    on_progress: Callable[[Any], None] = _ignore
-    on_checkpoint: Callable[[Any], None] = _ignore
-    on_emit: Callable[[Any], None] = _ignore
+    on_progress: Callable[[Any], None] = ignore
+    on_checkpoint: Callable[[Any], None] = ignore
+    on_emit: Callable[[Any], None] = ignore
 
     @property
     def is_cancelled(self) -> bool:

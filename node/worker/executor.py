@@ -20,7 +20,14 @@ from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
 from quorate.node.worker.calling import Unfinished, on_loop, on_thread
-from quorate.node.worker.context import Context, Progress, StopReason
+from quorate.node.worker.context import (
+    NO_PROGRESS,
+    Cancellation,
+    Context,
+    Progress,
+    StopReason,
+    ignore,
+)
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.outcomes import (
@@ -68,7 +75,6 @@ class HandlerRun:
         self,
         handler: Handler[..., Any],
         lease: Mapping[str, Any],
-        *,
         processes: Processes,
         listener: RunListener,
         middleware: Sequence[Middleware[Context]] = (),
@@ -78,11 +84,7 @@ class HandlerRun:
     ) -> None:
         """The run gets its own copy of the context *variables*, by default of the current ones."""
         self._handler = handler
-        self._payload = lease["data"]
-        # Older nodes do not send these two fields.
-        self._argument = lease.get("argument")
-        self._failed_starts = lease.get("failed_starts", 0)
-        self._timeout_seconds = lease.get("timeout")
+        self._lease = lease
         self._processes = processes
         self._listener = listener
         self._middleware = middleware
@@ -93,12 +95,10 @@ class HandlerRun:
         self._loop = asyncio.get_running_loop()
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
-        self.context = _context_of(lease, reporter, resources)
+        self.context = _context_of(lease, reporter, resources, output)
         self._variables.run(current_run.set, self.context)
-        if output is not None:
-            self.context.on_emit = output.emit
-            if output.keeps_logs:
-                self._variables.run(keep_logs, output.keep_line)
+        if output is not None and output.keeps_logs:
+            self._variables.run(keep_logs, output.keep_line)
 
     @property
     def _is_stopped(self) -> bool:
@@ -106,10 +106,10 @@ class HandlerRun:
 
     def start(self) -> None:
         """Start the handler. The listener gets its outcome."""
-        if self._is_stopped:
-            self._listener.on_outcome(self.context.lease_token, STOPPED)
-            return
         handler, context = self._handler, self.context
+        if context.cancelled.reason is not None:
+            self._listener.on_outcome(context.lease_token, STOPPED)
+            return
         enter = partial(entered, self._middleware, context)
         if handler.in_process or handler.is_async:
             work = on_loop(enter, self._call, context.cancelled)
@@ -164,7 +164,8 @@ class HandlerRun:
     def _call(self) -> Any:
         """Call the handler with the task's data. Except on a thread, the result is awaitable."""
         self._variables_of_call = contextvars.copy_context()
-        arguments = self._handler.bind(self._payload, self._argument)
+        # Older nodes do not send `argument`.
+        arguments = self._handler.bind(self._lease["data"], self._lease.get("argument"))
         if self._handler.in_process:  # The handler's process converts its arguments itself.
             return self._in_process(arguments)
         return self._handler.call(self.context, arguments)
@@ -175,7 +176,7 @@ class HandlerRun:
             self.context,
             arguments,
             self._output,
-            timeout_seconds=self._timeout_seconds,
+            timeout_seconds=self._lease.get("timeout"),
         )
 
     def _follow(self, work: asyncio.Future[Any]) -> None:
@@ -186,11 +187,8 @@ class HandlerRun:
         outcome: Outcome
         if work.cancelled():
             outcome = STOPPED
-        elif isinstance(error := work.exception(), asyncio.CancelledError) and self._is_stopped:
-            outcome = STOPPED  # A handler on a thread has raised it.
-        elif error is not None:
-            outcome = self._judge_start(failure(error))
-            self.variables_for_logs().run(self._log, outcome, error)
+        elif (error := work.exception()) is not None:
+            outcome = self._failure(error)
         elif isinstance(result := work.result(), Unfinished):
             self._continue(result)
             return
@@ -201,6 +199,13 @@ class HandlerRun:
             storing.add_done_callback(partial(self._on_stored, outcome))
         else:
             self._listener.on_outcome(self.context.lease_token, outcome)
+
+    def _failure(self, error: BaseException) -> Failed:
+        if isinstance(error, asyncio.CancelledError) and self._is_stopped:
+            return STOPPED  # A handler on a thread has raised it.
+        failed = self._judge_start(failure(error))
+        self.variables_for_logs().run(self._log, failed, error)
+        return failed
 
     def _on_stored(self, outcome: Outcome, storing: asyncio.Task[str | None]) -> None:
         """Report the outcome, now that the run's output is in the cluster."""
@@ -231,16 +236,16 @@ class HandlerRun:
         probably wrong, and the task fails without another retry, so that the sender soon notices
         the mistake.
         """
-        if failed.started or failed.is_returned or self._argument is not None:
+        if failed.started or failed.is_returned or self._lease.get("argument") is not None:
             return failed
-        if self._failed_starts + 1 < UNCHECKED_STARTS_MAX:
+        if self._lease.get("failed_starts", 0) + 1 < UNCHECKED_STARTS_MAX:
             return failed
         return replace(failed, started=True, retry=False)
 
     def _log_stop(self, reason: StopReason) -> None:
         task = f"task {self.context.task_id} of type {self.context.type}"
         if reason == "timeout":
-            log.warning("%s timed out after %g s: stopping it", task, self._timeout_seconds)
+            log.warning("%s timed out after %g s: stopping it", task, self._lease.get("timeout"))
         elif reason == "lease lost":
             log.warning("%s lost its lease %d: stopping it", task, self.context.lease_token)
 
@@ -266,30 +271,36 @@ class HandlerRun:
 
 
 def _context_of(
-    lease: Mapping[str, Any], reporter: _Reporter, resources: Mapping[Resource[Any], Any]
+    lease: Mapping[str, Any],
+    reporter: _Reporter,
+    resources: Mapping[Resource[Any], Any],
+    output: RunOutput | None,
 ) -> Context:
+    """Set every field. The constructor takes five times as long, and each task would pay that."""
+    context = Context.__new__(Context)
+    context.task_id = lease["id"]
+    context.type = lease["type"]
+    context.queue = lease["queue"]
+    context.attempt = lease["attempt"]
+    context.lease_token = lease["lease_token"]
+    context.meta = lease["meta"]
+    context.traceparent = lease["traceparent"]
+    context.last_checkpoint = reporter.progress.checkpoint
+    context.cancelled = Cancellation()
+    context.resources = resources
+    context.on_progress = reporter.on_progress
+    context.on_checkpoint = reporter.on_checkpoint
+    context.on_emit = ignore if output is None else output.emit
+    # Older nodes do not send the remaining fields.
+    context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
+    context.deliveries = lease.get("deliveries") or context.attempt
+    context.tenant = lease.get("tenant")
+    context.key = lease.get("key")
+    context.tracestate = lease.get("tracestate")
+    context.waited_seconds = lease.get("waited")
     scheduled_for = lease.get("scheduled_for")
-    return Context(
-        task_id=lease["id"],
-        type=lease["type"],
-        queue=lease["queue"],
-        attempt=lease["attempt"],
-        # Older nodes do not send the next four fields.
-        max_attempts=lease.get("max_attempts", _ATTEMPTS_MAX),
-        deliveries=lease.get("deliveries") or lease["attempt"],
-        tenant=lease.get("tenant"),
-        key=lease.get("key"),
-        lease_token=lease["lease_token"],
-        meta=lease["meta"],
-        traceparent=lease["traceparent"],
-        tracestate=lease.get("tracestate"),  # Older nodes do not send this field.
-        scheduled_for=scheduled_for and timestamps.as_datetime(scheduled_for),
-        waited_seconds=lease.get("waited"),
-        last_checkpoint=reporter.progress.checkpoint,
-        resources=resources,
-        on_progress=reporter.on_progress,
-        on_checkpoint=reporter.on_checkpoint,
-    )
+    context.scheduled_for = scheduled_for and timestamps.as_datetime(scheduled_for)
+    return context
 
 
 class _Reporter:
@@ -307,7 +318,8 @@ class _Reporter:
         self._loop = loop
         self._listener = listener
         self._token = lease["lease_token"]
-        self.progress = Progress.read(lease["progress"])
+        stored = lease["progress"]
+        self.progress = NO_PROGRESS if stored is None else Progress.read(stored)
 
     def on_progress(self, value: Any) -> None:
         self._report(shown=kept(value))

@@ -143,8 +143,8 @@ class RunOutput:
 
         That task's result says why the cluster has rejected the output, if it has.
         """
-        with self._sender.lock:
-            self._is_closed = True
+        # No lock is needed: what a thread adds at this very moment may or may not be stored.
+        self._is_closed = True
         if self._values is None and self._lines is None:
             return None
         return self._sender.start(self._stored())

@@ -12,6 +12,7 @@ from typing import Any
 from quorate.node.worker.context import Context
 
 IDENTIFIER = "quorate"  # The name under which the SDK knows the integration.
+_SDK = "sentry_sdk"
 
 
 def in_own_scopes(context: Context) -> AbstractContextManager[object] | None:
@@ -19,7 +20,7 @@ def in_own_scopes(context: Context) -> AbstractContextManager[object] | None:
 
     The copies stay current after the run, for the worker's log line about a failure.
     """
-    if (sdk := _sdk()) is None:
+    if _SDK not in sys.modules or (sdk := _sdk()) is None:  # The first check is the quicker one.
         return None
     scope = sdk.Scope.get_isolation_scope().fork()
     scope.clear_breadcrumbs()
@@ -38,7 +39,7 @@ def modules_that_set_up() -> list[str]:
 
 def _sdk() -> Any:
     """The SDK, if the program has imported and started it. Version 1 is not supported."""
-    sdk: Any = sys.modules.get("sentry_sdk")
+    sdk: Any = sys.modules.get(_SDK)
     if sdk is None or not hasattr(sdk, "get_client"):
         return None
     return sdk if sdk.get_client().is_active() else None

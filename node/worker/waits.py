@@ -10,10 +10,9 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Iterator
-from functools import partial
 
+from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.handles import waits
-from quorate.node.worker.context import Context
 
 # Warn only after all handlers have waited this long. Shorter waits are normal.
 WARNING_SECONDS = 10.0
@@ -31,16 +30,19 @@ class Waiting:
         self._waits: list[tuple[int, str]] = []
         self._warning: asyncio.TimerHandle | None = None
 
-    def watch(self, context: Context) -> None:
-        """A middleware: let the clients in this run report when they wait for a task."""
-        waits.set(partial(self._wait, context.lease_token))
+    def watch(self) -> None:
+        """Let the runs that copy the current context variables report when they wait for a task."""
+        waits.set(self._wait)
 
     @contextlib.contextmanager
-    def _wait(self, token: int, task_id: str) -> Iterator[None]:
-        """Record that a handler waits for the task *task_id* until the `with` block ends.
+    def _wait(self, task_id: str) -> Iterator[None]:
+        """Record that the calling handler waits for the task until the `with` block ends.
 
-        *token* is the handler's lease token. This can be called from any thread.
+        This can be called from any thread.
         """
+        run = current_run.get()
+        assert run is not None, "only runs have the worker's context variables"
+        token = run.lease_token
         _call(self._loop, self._begin, token, task_id)
         try:
             yield

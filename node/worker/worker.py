@@ -189,17 +189,14 @@ class TaskWorker:
         self._log_contents()
         self._end_level = logging.INFO if is_on_terminal() else logging.DEBUG
         # This wraps the wait for a handler's process. The program's middleware runs in the process.
-        self._process_middleware: Sequence[Middleware[Context]] = (
-            traced,
-            Waiting(self._settings.slots).watch,
-            in_own_scopes,
-        )
+        self._process_middleware: Sequence[Middleware[Context]] = (traced, in_own_scopes)
         self._middleware: Sequence[Middleware[Context]] = (
             *self._process_middleware,
             *self._own_middleware,
         )
         # Each handler starts with a copy of these context variables.
         self._variables = contextvars.copy_context()
+        self._variables.run(Waiting(self._settings.slots).watch)
         with cluster_of_worker(self._urls, self._credentials):
             async with self._resources:
                 await unless_set(self._is_stopping, self._resources.open())
@@ -429,15 +426,15 @@ class TaskWorker:
             error = f"worker {self._settings.name} has no handler for type {lease['type']!r}"
             self.on_outcome(token, Failed(error, started=False))
             return
-        run = self._runs[token] = HandlerRun(
+        run = self._runs[token] = HandlerRun(  # Keyword arguments would be slower.
             handler,
             lease,
-            processes=self._processes,
-            listener=self,
-            middleware=self._process_middleware if handler.in_process else self._middleware,
-            resources=self._resources.values,
-            variables=self._variables,
-            output=RunOutput(self._output, lease["id"], token),
+            self._processes,
+            self,
+            self._process_middleware if handler.in_process else self._middleware,
+            self._resources.values,
+            self._variables,
+            RunOutput(self._output, lease["id"], token),
         )
         try:
             run.start()

@@ -10,6 +10,7 @@ import math
 import sys
 import threading
 from contextlib import contextmanager
+from dataclasses import fields
 from typing import Any
 
 import msgpack
@@ -522,3 +523,8 @@ async def test_middleware_is_exited_if_a_returned_coroutine_never_starts():
     outcome = await Begun(late, None, middleware=[noting(seen)]).outcome()
 
     assert (outcome, seen[1:]) == (STOPPED, [asyncio.CancelledError])
+
+
+async def test_the_context_of_a_run_has_every_field():
+    context = Begun(task("plain")(lambda _context: None), None).run.context
+    assert [each.name for each in fields(Context) if not hasattr(context, each.name)] == []
