@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, TypedDict
+from typing import Annotated, TypedDict, cast
 
 from quorate.cluster.state_machine.model import Lease
 from quorate.gateway.schema import timestamps, trace_context
@@ -50,31 +50,36 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
     return fitting_count(map(_lease_bytes_max, leases), bytes_max)
 
 
+# Copying this is much quicker than building so large a dict for each task.
+_EMPTY = cast("LeasedTask", dict.fromkeys(LeasedTask.__annotations__))
+
+
 def shown_lease(given: Lease) -> LeasedTask:
-    parent, state = trace_context.parts(given.traceparent) if given.traceparent else (None, None)
-    return {
-        "id": given.task_id,
-        "lease_token": given.token,
-        "attempt": given.attempt,
-        "type": given.type,
-        "data": Stored(given.payload, given.content_type),
-        "queue": given.queue,
-        "priority": given.priority,
-        "timeout": number(given.timeout_ms),
-        "meta": dict(given.meta),
-        "traceparent": parent,
-        "tracestate": state,
-        "cancel_requested": given.cancel_requested,
-        "progress": stored(given.progress, given.progress_content_type),
-        "argument": given.argument,
-        "failed_starts": given.failed_starts,
-        "scheduled_for": timestamps.written(given.scheduled_for_ms),
-        "waited": number(given.waited_ms),
-        "deliveries": given.deliveries,
-        "max_attempts": given.max_attempts,
-        "tenant": given.tenant,
-        "key": given.key,
-    }
+    shown = _EMPTY.copy()
+    shown["id"] = given.task_id
+    shown["lease_token"] = given.token
+    shown["attempt"] = given.attempt
+    shown["type"] = given.type
+    shown["data"] = Stored(given.payload, given.content_type)
+    shown["queue"] = given.queue
+    shown["priority"] = given.priority
+    shown["timeout"] = number(given.timeout_ms)
+    shown["meta"] = dict(given.meta) if given.meta else {}
+    shown["cancel_requested"] = given.cancel_requested
+    shown["argument"] = given.argument
+    shown["failed_starts"] = given.failed_starts
+    shown["deliveries"] = given.deliveries
+    shown["max_attempts"] = given.max_attempts
+    shown["tenant"] = given.tenant
+    shown["key"] = given.key
+    if given.traceparent:
+        shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
+        shown["waited"] = number(given.waited_ms)
+    if given.progress is not None:
+        shown["progress"] = stored(given.progress, given.progress_content_type)
+    if given.scheduled_for_ms is not None:
+        shown["scheduled_for"] = timestamps.written(given.scheduled_for_ms)
+    return shown
 
 
 def _lease_bytes_max(lease: Lease) -> int:
