@@ -162,7 +162,7 @@ class BlockingClient(BlockingSchedules):
         self, task: Submittable[..., Any] | str, /, *args: Any, **kwargs: Any
     ) -> BlockingHandle[Any]:
         """Submit a task, as `Client.submit` does."""
-        outgoing = one_task(submission_of(task, *args, **kwargs))
+        outgoing = one_task(submission_of(task, args, kwargs))
         with self._original._middleware(outgoing):
             return self._wrap(self._portal.run(self._original._send_one(outgoing)))
 

@@ -121,7 +121,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
                 `idempotency_key`, you can submit it again without creating a second task.
             TypeError, ValueError, OverflowError: the data cannot be serialized.
         """
-        submission = submission_of(task, *args, **kwargs)
+        submission = submission_of(task, args, kwargs)
         outgoing, callers = one_task(submission), self._callers.current()
         with entered(callers.middleware, outgoing):
             caller = callers.of_running_loop()
@@ -171,12 +171,9 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
         return self._handle_of(answer, outgoing.submissions[0])
 
     def _handle_of(self, answer: Answer, submission: Submission[R]) -> Handle[R]:
+        value = answer.value
         return Handle(
-            self,
-            answer.value["task_id"],
-            is_duplicate="duplicate" in answer.value,
-            known_index=answer.index,
-            returns=submission.returns,
+            self, value["task_id"], submission.returns, answer.index, "duplicate" in value
         )
 
     async def _send_many(self, outgoing: Outgoing) -> list[Handle[Any]]:
@@ -188,7 +185,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
             raise
         task_ids = answer.value["task_ids"]
         return [
-            Handle(self, task_id, known_index=answer.index, returns=submission.returns)
+            Handle(self, task_id, submission.returns, answer.index)
             for task_id, submission in zip(task_ids, outgoing.submissions, strict=True)
         ]
 

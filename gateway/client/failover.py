@@ -109,7 +109,7 @@ class _Places:
 
 
 class Caller:
-    """Calls operations on any node of one cluster, with failover. It serves one event loop."""
+    """Calls operations on any node of one cluster, with failover. Create it on its event loop."""
 
     def __init__(
         self,
@@ -122,6 +122,7 @@ class Caller:
         self.urls = urls
         self.credentials = credentials
         self.patience_seconds = patience_seconds
+        self._loop = asyncio.get_running_loop()  # Kept, because each lookup makes a system call.
         self._nodes = nodes
         self._connections = Connections(nodes.avoid, credentials)
         self._waiting = _Places(WAITING_MAX)
@@ -161,7 +162,7 @@ class Caller:
             TypeError, ValueError, OverflowError: *body* cannot be serialized. Nothing was sent.
         """
         patience = self.patience_seconds if patience_seconds is None else patience_seconds
-        clock = asyncio.get_running_loop()
+        clock = self._loop
         began = now = clock.time()
         places = self._waiting if wait else self._calling
         if not places.take():
@@ -174,7 +175,7 @@ class Caller:
                 call = self._as_long_poll(call, wait, now + patience)
             while True:
                 url = self._nodes.first
-                answer = await self._attempt(url, call, clock)
+                answer = await self._attempt(url, call)
                 if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
                     return answer
                 await self._prepare_retry(url, call, answer)
@@ -197,7 +198,7 @@ class Caller:
             ClusterFull, Overloaded: earlier calls got this error. This call was not sent.
             NoQuorum: earlier calls got no response. This call was not sent.
         """
-        clock = asyncio.get_running_loop()
+        clock = self._loop
         timer: asyncio.TimerHandle
 
         def check() -> None:
@@ -226,7 +227,7 @@ class Caller:
             f"request not sent: earlier requests to {self._all_nodes()} got no response"
         )
 
-    async def _attempt(self, url: str, call: _Call, clock: asyncio.AbstractEventLoop) -> Answer:
+    async def _attempt(self, url: str, call: _Call) -> Answer:
         """Send *call* to one node.
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
@@ -239,7 +240,7 @@ class Caller:
         try:
             connection = connections.get(url) or await connections.open(url)
             if call.is_limited and not connection.is_first_version:
-                left = call.until - clock.time()
+                left = call.until - self._loop.time()
                 # Shorten the timeouts of this attempt only if little time is left.
                 if left < seconds + PROPOSE_TIMEOUT_SECONDS:
                     left = max(left, ATTEMPT_SECONDS_MIN)
@@ -258,7 +259,7 @@ class Caller:
         except AnswerLost as error:
             answer = Answer(LOST, {"detail": error.reason}, 0)
         if not _is_retried(answer):
-            self._answered_at, self._refused = clock.time(), None
+            self._answered_at, self._refused = self._loop.time(), None
             return answer
         self._refused = answer
         if answer.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
@@ -288,7 +289,7 @@ class Caller:
         """Wait a little if all URLs have been tried. Returns False once the time is up."""
         rounds, place = divmod(tries, len(self.urls))
         pause = 0.0 if place else _PAUSES_SECONDS[min(rounds, len(_PAUSES_SECONDS)) - 1]
-        if asyncio.get_running_loop().time() + pause >= until:
+        if self._loop.time() + pause >= until:
             return False
         await asyncio.sleep(pause)
         return True

@@ -49,10 +49,9 @@ class Handle(Generic[R]):
         self,
         client: Client,
         task_id: str,
-        *,
-        is_duplicate: bool = False,
-        known_index: int | None = None,
         returns: Annotation | None = None,
+        known_index: int | None = None,
+        is_duplicate: bool = False,
     ) -> None:
         self.id = task_id
         self.is_duplicate = is_duplicate  # The id or idempotency key was already known.

@@ -180,7 +180,7 @@ def check_data(submissions: Iterable[Submission[Any]]) -> None:
 
 
 def submission_of(
-    task: Submittable[..., R_co] | str, /, *args: Any, **kwargs: Any
+    task: Submittable[..., R_co] | str, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Submission[R_co]:
     """Return the submission for a handler with arguments, or for a type with data and options.
 
