@@ -49,7 +49,7 @@ def to_text(value: object) -> str:
     """
     packed = msgpack.packb(value, default=simplified)
     escaped = msgpack.unpackb(packed, strict_map_key=False, object_pairs_hook=_escaped)
-    return json.dumps(escaped, allow_nan=False, separators=(",", ":"), default=_tagged)
+    return _ENCODER.encode(escaped)
 
 
 def from_text(text: str | bytes) -> Any:
@@ -58,6 +58,8 @@ def from_text(text: str | bytes) -> Any:
     Raises:
         ValueError: *text* is not JSON.
     """
+    if isinstance(text, str):
+        return _DECODER.decode(text)
     return json.loads(text, object_hook=_unescaped)
 
 
@@ -154,6 +156,13 @@ def _unescaped(members: dict[str, Any]) -> object:
     if key == "$bytes" and isinstance(members[key], str):
         return base64.b64decode(members[key], validate=True)
     return {key.replace("$$", "$", 1): members[key]}
+
+
+# `json.dumps` and `json.loads` would create these for each call.
+_ENCODER = json.JSONEncoder(
+    allow_nan=False, check_circular=False, separators=(",", ":"), default=_tagged
+)
+_DECODER = json.JSONDecoder(object_hook=_unescaped)
 
 
 def _with_text_keys(pairs: list[tuple[object, object]]) -> dict[str, object]:
