@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 0.005  # How often a relay looks whether open transactions have ended.
 ROUND_SECONDS = 0.025  # The pause after a submission. The commits within it are submitted together.
-ROUNDS_PER_DELETION = 20
+# A round has fixed costs in the database and in the cluster, so a busy process makes fewer rounds.
+BUSY_ROWS = 8
+BUSY_ROUND_SECONDS = 0.1
+DELETION_SECONDS = 0.5  # About how long a busy process waits before it deletes delivered rows.
 LINGER_SECONDS = 0.02  # If no row is added for this long, the delivered rows are deleted at once.
 IDLE_SECONDS = 2.0  # If no row is added for this long, the thread ends and frees its connection.
 SWEEP_SECONDS = 1.0  # The pause between two sweeps of the table.
@@ -152,8 +155,11 @@ class Relay:
 
     def _follow(self) -> None:
         while self._wait_for_rows(IDLE_SECONDS, or_end=True):
-            for _ in range(ROUNDS_PER_DELETION):
-                self._stopped.wait(ROUND_SECONDS if self._round() else POLL_SECONDS)
+            paused = 0.0
+            while paused < DELETION_SECONDS:
+                pause = _pause_after(self._round())
+                self._stopped.wait(pause)
+                paused += max(pause, ROUND_SECONDS)
                 if not self._wait_for_rows(LINGER_SECONDS):
                     break
             self._attempt(self._courier.delete_delivered)
@@ -167,8 +173,8 @@ class Relay:
                 self._changed.notify_all()
             return has_rows
 
-    def _round(self) -> bool:
-        """Deliver the rows of the transactions that have ended. Returns whether there were any."""
+    def _round(self) -> int:
+        """Deliver the rows of the transactions that have ended. Returns their number."""
         with self._changed:
             self._rounds_begun += 1
             ended = [row_id for row_id, is_open in self._expected.items() if not is_open()]
@@ -179,7 +185,7 @@ class Relay:
         with self._changed:
             self._rounds_ended += 1
             self._changed.notify_all()
-        return bool(ended)
+        return len(ended)
 
     # The rows of all processes.
 
@@ -224,6 +230,13 @@ class Relay:
         if is_new:
             reason = str(error).partition("\n")[0] or type(error).__name__
             log.warning("the outbox keeps its rows and tries again: %s", reason)
+
+
+def _pause_after(rows: int) -> float:
+    """The seconds to wait after a round with this many rows."""
+    if not rows:
+        return POLL_SECONDS
+    return BUSY_ROUND_SECONDS if rows >= BUSY_ROWS else ROUND_SECONDS
 
 
 class _Sweeps:
