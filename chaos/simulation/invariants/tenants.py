@@ -1,8 +1,9 @@
 """Checks round-robin fairness: no tenant starts two tasks while another tenant waits.
 
 The check covers only queues with default settings. Tasks with keys or limits do not count as
-waiting, because the key or the limit may be what delays them. The check is valid only if every
-worker can run every task.
+waiting, because the key or the limit may be what delays them. Neither does a schedule's task with a
+timeout, whose retry may wait for its own earlier run. The check is valid only if every worker can
+run every task.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ Finding = tuple[str, str]  # The violated rule, and a description of the violati
 class _Task(NamedTuple):
     queue: str
     tenant: str | None
-    is_free: bool  # True if the task has no key or limit that could hold it back.
+    is_free: bool  # True if no key, limit or earlier run can hold the task back.
 
 
 class TenantTurns:
@@ -68,7 +69,8 @@ class TenantTurns:
         if task is None:
             return  # The task was submitted and removed by the same log entry.
         has_key = task.extras is not None and task.extras.key is not None
-        is_free = not has_key and not task.spec.limits
+        may_overrun = task.spec.schedule is not None and task.spec.policy.timeout_ms is not None
+        is_free = not (has_key or task.spec.limits or may_overrun)
         self._tasks[task.id] = _Task(task.spec.queue, task.spec.tenant, is_free)
 
     def _is_suspect(self, task_id: str) -> bool:
