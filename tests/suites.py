@@ -1,6 +1,6 @@
 """The four suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
 
-A test's own marker decides. Without one, its module's marker does, and then its folder. So the one
+The closest marker decides: that of the case, the function, the module, and then the folder. So the
 quick test of an integration is marked `slow`, in a module or folder of the suite `integration`.
 """
 
@@ -60,5 +60,7 @@ def pytest_collection_modifyitems(config, items):
 
 def suite_of(item):
     """The name of the suite that *item* belongs to."""
-    marked = (marker.name for marker in item.iter_markers() if marker.name in MARKERS)
+    # pytest lists the markers of a function before those of its case.
+    of_case = item.callspec.marks if hasattr(item, "callspec") else ()
+    marked = (each.name for each in (*of_case, *item.iter_markers()) if each.name in MARKERS)
     return next(marked, FOLDERS.get(item.path.parent.name, QUICK))

@@ -12,6 +12,8 @@ ROOT = Path(__file__).parents[1]
 FILES = {
     "test_plain.py": "def test_unmarked(): ...\n@pytest.mark.slow\ndef test_slow(): ...",
     "test_hunt.py": "pytestmark = pytest.mark.slow\n@pytest.mark.search\ndef test_hunt(): ...",
+    "test_cases.py": "from tests.suites import one_in_gate\n@pytest.mark.slow\n"
+    "@pytest.mark.parametrize('n', one_in_gate(1, 2))\ndef test_case(n): ...",
     "docker/test_it.py": "def test_long(): ...\n@pytest.mark.slow\ndef test_bring_up(): ...",
 }
 
@@ -35,9 +37,9 @@ def collect(directory, *options):
     ("suite", "tests"),
     [
         ("quick", {"unmarked"}),
-        ("slow", {"slow", "bring_up"}),
+        ("slow", {"slow", "bring_up", "case[1]"}),
         ("integration", {"long"}),
-        ("search", {"hunt"}),
+        ("search", {"hunt", "case[2]"}),
     ],
 )
 def test_the_closest_marker_decides_and_then_the_folder(tmp_path, suite, tests):
