@@ -145,7 +145,7 @@ async def test_a_missing_snapshot_is_not_taken_for_an_empty_beginning(ledger: Le
     await ledger.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_a_stale_snapshot_put_back_is_not_gone_on_from(
     ledger: Ledger, tmp_path: Path
 ) -> None:
@@ -164,7 +164,7 @@ async def test_a_stale_snapshot_put_back_is_not_gone_on_from(
     await ledger.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_a_stale_snapshot_beside_the_newest_changes_nothing(
     ledger: Ledger, tmp_path: Path
 ) -> None:

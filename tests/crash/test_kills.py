@@ -46,7 +46,7 @@ async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     assert taken, "no snapshot was taken: the test proves too little"
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_what_the_gateways_took_is_done_once_whoever_is_killed(
     start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch, seed: int, report: Report
 ) -> None:

@@ -54,7 +54,7 @@ async def test_an_older_copy_and_a_node_that_was_away_elect_nobody_who_lacks_the
     report(ledger.summary())
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_members_that_restart_as_well_and_last_still_know_that_a_copy_is_older(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
@@ -72,7 +72,7 @@ async def test_members_that_restart_as_well_and_last_still_know_that_a_copy_is_o
     report(ledger.summary())
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_copies_of_different_ages_of_all_disks_serve_again(
     make_nodes: MakeNodes, seed: int
 ) -> None:

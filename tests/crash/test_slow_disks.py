@@ -94,6 +94,7 @@ async def test_a_leader_with_a_slow_disk_gives_way(writing, seconds, report, tmp
     assert "but a majority needs only" in (tmp_path / "logs" / f"{slow}.log").read_text()
 
 
+@pytest.mark.search
 async def test_the_leader_stays_if_all_disks_are_slow(writing):
     async with contextlib.AsyncExitStack() as stack:
         # The leader is slowed last and recovers first, so that no majority is ever faster.

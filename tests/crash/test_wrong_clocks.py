@@ -163,7 +163,7 @@ async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("nodes", one_in_gate(3, 1))
+@pytest.mark.parametrize("nodes", one_in_gate(1, 3))
 async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts, nodes):
     async with hosts(nodes, error_seconds=-2 * DAY_SECONDS) as behind:
         if nodes > 1:
@@ -173,7 +173,7 @@ async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_correct
         await behind.check_tasks()
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_nothing_expires_when_hosts_boot_behind_and_are_corrected(hosts):
     async with hosts(3) as three:
         await three.restart(-2 * DAY_SECONDS)
@@ -182,7 +182,7 @@ async def test_nothing_expires_when_hosts_boot_behind_and_are_corrected(hosts):
         await three.check_tasks()
 
 
-@pytest.mark.slow
+@pytest.mark.search
 async def test_an_outage_during_which_the_clocks_are_corrected_counts_with_its_own_length(hosts):
     async with hosts(1) as one:
         await one.set_clocks(-2 * DAY_SECONDS)

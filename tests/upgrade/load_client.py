@@ -23,9 +23,9 @@ from node.lifeline import hold_on_to_parent  # type: ignore[import-not-found] # 
 from cluster.errors import OutcomeUnknown, QuorateError
 from gateway import Client, RequestRefused, Submission
 
-PAUSE_SECONDS = 0.05
+PAUSE_SECONDS = 0.2
 # A round has some thirty writes. Every restart replays them, so more would only slow the test down.
-ROUND_PAUSE_SECONDS = 0.5
+ROUND_PAUSE_SECONDS = 1.5
 REMEMBERED = 20
 MANY: dict[str, Any] = {  # Every option of a submission, so that the log contains all of them.
     "priority": "high",

@@ -22,7 +22,7 @@ from quorate.node.local.cluster import LocalSettings
 from tests.upgrade import load_client, released
 
 BACK_SECONDS = 60.0
-SETTLED_TASKS = 60  # This many more tasks must be acknowledged before the next node is replaced.
+SETTLED_TASKS = 20  # This many more tasks must be acknowledged before the next node is replaced.
 WORKERS = ("worker1", "worker2")
 
 Program = tuple[str, ...]

@@ -14,6 +14,7 @@ from quorate.chaos.checkers.tasks import LEGAL
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
+from tests.suites import one_in_gate
 
 SEEDS = [1_001, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_002, 1_008))]
 
@@ -53,11 +54,12 @@ def test_the_promises_of_output_and_logs_hold() -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
+@pytest.mark.parametrize("seeds", one_in_gate(("0", "1"), ("4", "9")))
+def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     runs = [
         subprocess.run(
-            [sys.executable, "-W", "error", "-c", TRACE, "0", "1", "4", "9"],
+            [sys.executable, "-W", "error", "-c", TRACE, *seeds],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             capture_output=True,
             text=True,
@@ -67,7 +69,7 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     ]
 
     assert runs[0].stdout == runs[1].stdout
-    assert len(set(runs[0].stdout.split())) == 4
+    assert len(set(runs[0].stdout.split())) == len(seeds)
     assert not runs[0].stderr + runs[1].stderr
 
 

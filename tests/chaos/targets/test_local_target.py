@@ -20,6 +20,7 @@ from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Unsupported, alone, deaf, ring_of_majorities
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalSettings, wait_until
+from tests.suites import one_in_gate
 
 pytestmark = pytest.mark.slow
 
@@ -70,6 +71,7 @@ async def test_a_leader_that_is_cut_off_steps_down_and_comes_back(target: LocalT
     assert replicas(evidence).status is Status.HELD
 
 
+@pytest.mark.search
 async def test_clients_at_the_minoritys_end_are_told_no(target: LocalTarget) -> None:
     recorder = Recorder()
     async with (
@@ -104,6 +106,7 @@ async def test_a_killed_and_a_frozen_node_come_back(target: LocalTarget) -> None
         await observer.until("it is back", lambda views: views[second] is not None)
 
 
+@pytest.mark.search
 async def test_when_all_are_killed_and_started_again_a_leader_is_found(target: LocalTarget) -> None:
     starts = {node: target.start_of(node) for node in target.nodes}
 
@@ -116,6 +119,7 @@ async def test_when_all_are_killed_and_started_again_a_leader_is_found(target: L
     assert not [node for node in target.nodes if target.start_of(node) == starts[node]]
 
 
+@pytest.mark.search
 async def test_a_restart_is_another_start(target: LocalTarget) -> None:
     before = target.start_of("node1")
 
@@ -125,7 +129,7 @@ async def test_a_restart_is_another_start(target: LocalTarget) -> None:
     assert not target.has_ended("node1")
 
 
-@pytest.mark.parametrize("fault", ["slow", "throttle", "lose"])
+@pytest.mark.parametrize("fault", one_in_gate("slow", "throttle", "lose"))
 async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(
     target: LocalTarget, fault: str
 ) -> None:
@@ -150,6 +154,7 @@ async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(
         await observer.until("all follow one leader", is_whole)
 
 
+@pytest.mark.search
 async def test_reset_links_break_and_are_made_again(target: LocalTarget) -> None:
     async with Observer(target.urls, time.monotonic) as observer:
         old = await observer.leader()
@@ -162,6 +167,7 @@ async def test_reset_links_break_and_are_made_again(target: LocalTarget) -> None
         await observer.until("all follow one leader", is_whole)
 
 
+@pytest.mark.search
 async def test_a_disconnected_node_stays_so_when_other_ways_are_mended(
     target: LocalTarget,
 ) -> None:
@@ -181,6 +187,7 @@ async def test_a_disconnected_node_stays_so_when_other_ways_are_mended(
     assert not target.is_disconnected(old)
 
 
+@pytest.mark.search
 async def test_a_flipped_bit_is_refused_and_the_node_comes_back_empty(target: LocalTarget) -> None:
     with pytest.raises(Unsupported, match="kill it first"):
         await target.flip_bit("node1", "log")
@@ -199,6 +206,7 @@ async def test_a_flipped_bit_is_refused_and_the_node_comes_back_empty(target: Lo
         await observer.until("all follow one leader", is_whole)
 
 
+@pytest.mark.search
 async def test_flipping_the_same_bit_again_is_the_undo(target: LocalTarget) -> None:
     await target.kill("node1")
 

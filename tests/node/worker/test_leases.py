@@ -16,6 +16,7 @@ from quorate.node.worker.connection import WorkerConnection
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.node.working import working
+from tests.suites import one_in_gate
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
 LONG_LEASE_SECONDS = 60.0  # Long enough that no lease expires during a test.
@@ -90,7 +91,7 @@ def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["killed", "stopped"])
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("role", one_in_gate("leader", "follower"))
 async def test_a_worker_takes_its_runs_along_when_its_node_ends(
     start_cluster: StartCluster, role: str, end: str
 ) -> None:

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Left,
     Offer,
     Offered,
+    Register,
     Registered,
     Renewed,
 )
@@ -533,8 +534,8 @@ def test_a_lost_worker_is_listed_for_an_hour(driver):
 
 @pytest.mark.slow
 def test_of_many_lost_workers_the_newest_thousand_are_remembered(driver):
-    for n in range(1_001):
-        driver.register(str(n))
+    fields = {"queues": ("default",), "types": (), "tags": (), "slots": 1, "node": "n1"}
+    driver.entry(*(Register(str(n), name=str(n), **fields) for n in range(1_001)))
     driver.after(LEASE_MS)
     driver.after(0)
     driver.after(0)
