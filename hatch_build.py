@@ -155,7 +155,7 @@ def _compile(scratch: Path) -> dict[str, str]:
     try:
         extensions = mypycify(
             [*options, *sources],
-            opt_level="2",
+            opt_level=os.environ.get("MYPYC_OPT_LEVEL", "2"),
             debug_level="0",
             multi_file=True,
             group_name=compiled.GROUP,
