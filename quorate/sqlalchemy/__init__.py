@@ -3,6 +3,6 @@
 The rest of Quorate does not import this package.
 """
 
-from quorate.sqlalchemy.outbox import Outbox, RefusedRow
+from quorate.sqlalchemy.outbox import Outbox, RefusedRow, WaitingRow
 
-__all__ = ["Outbox", "RefusedRow"]
+__all__ = ["Outbox", "RefusedRow", "WaitingRow"]

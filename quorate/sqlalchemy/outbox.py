@@ -43,6 +43,13 @@ class RefusedRow(NamedTuple):
     reason: str
 
 
+class WaitingRow(NamedTuple):
+    """A row that is still being tried."""
+
+    id: str
+    submission: str  # JSON text, which `Submission.from_json` reads.
+
+
 class Outbox:
     """Tasks that exist if and only if a database transaction commits.
 
@@ -131,6 +138,13 @@ class Outbox:
         """
         return self._relay(self._engine).flush(timeout, with_retries=True)
 
+    def waiting(self, *, limit: int = 1_000) -> list[WaitingRow]:
+        """Return the oldest rows that are neither refused nor deleted yet."""
+        columns = self.table.c
+        query = sa.select(columns.id, columns.submission).where(columns.refusal.is_(None))
+        found = self._execute(query.order_by(columns.id).limit(limit))
+        return [WaitingRow(*each) for each in found.rows]
+
     def refused(self) -> list[RefusedRow]:
         """Return the rows that the cluster has refused, oldest first."""
         columns = self.table.c
@@ -150,8 +164,9 @@ class Outbox:
         return len(rows)
 
     def discard(self, first: str, /, *others: str) -> int:
-        """Delete these refused rows. Returns their number."""
-        return self._execute(self.table.delete().where(self._are_refused((first, *others)))).changed
+        """Delete these rows, and return their number. A waiting row may have its task already."""
+        are_named = self.table.c.id.in_((first, *others))
+        return self._execute(self.table.delete().where(are_named)).changed
 
     def __quorate_resource__(self) -> Resource[Self]:
         from quorate.node.worker.resources import Resource  # noqa: PLC0415 - Only workers need it.

@@ -301,6 +301,13 @@ def test_a_task_that_was_removed_before_its_row_is_not_made_again(
     assert orders(client) == []
 
 
+def test_a_row_that_waits_can_be_found_and_discarded(outbox, engine):
+    first, second = leave_behind(outbox, engine, confirm.submission(1), confirm.submission(2))
+
+    assert outbox.discard(first.id) == 1
+    assert outbox.waiting() == [(second.id, second.submission)]
+
+
 @pytest.mark.parametrize("first", ["revoked", "work"])
 def test_rows_wait_for_a_token_that_may_submit(sqlite, tmp_path, caplog, first):
     tokens = write_tokens(tmp_path / "tokens.toml")
