@@ -12,7 +12,6 @@ import io
 import logging
 import os
 import sys
-import traceback
 from typing import NamedTuple
 
 import click
@@ -22,6 +21,7 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.cli import INTERRUPTED
 from quorate.node.terminal import echo, escaped
+from quorate.node.tracebacks import traceback_text
 
 # Other packages, such as `chaos`, add commands through this entry point group.
 ENTRY_POINTS = "quorate.commands"
@@ -180,7 +180,7 @@ def _prepare_output() -> None:
 
 
 def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
-    echo("".join(traceback.format_exception(error)).rstrip(), err=True)
+    echo(traceback_text(error), err=True)
 
 
 def _run() -> int:

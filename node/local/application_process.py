@@ -10,7 +10,6 @@ import asyncio
 import json
 import os
 import sys
-import traceback
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.applying import ApplyOptions, applied
 from quorate.node.cli import prepare_process
 from quorate.node.local.examples import example_task
+from quorate.node.tracebacks import traceback_text
 from quorate.node.worker.declared import declared_in, load_objects
 from quorate.node.worker.handlers import load_handlers
 from quorate.node.worker.schedules import Stated
@@ -32,7 +32,7 @@ def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     except ConfigurationError as error:
         return {"broken": str(error)}
     except Exception as error:  # noqa: BLE001 - A module may raise anything.
-        return {"broken": _traceback_in_modules(error)}
+        return {"broken": traceback_text(error)}
     report: dict[str, Any] = {"changes": []}
     scheduled = {each.value.task.type for each in declared if isinstance(each.value, Stated)}
 
@@ -48,15 +48,6 @@ def report_on(urls: str, modules: list[str]) -> dict[str, Any]:
     except QuorateError as error:
         report["unapplied"] = str(error)
     return report | {"example": example_task(handlers.values(), scheduled=scheduled)}
-
-
-def _traceback_in_modules(error: Exception) -> str:
-    """The traceback from the first of the application's modules on."""
-    shown = traceback.TracebackException.from_exception(error)
-    frames = [frame for frame in shown.stack if not frame.filename.startswith("<frozen importlib")]
-    first = next((at for at, frame in enumerate(frames) if frame.name == "<module>"), len(frames))
-    shown.stack[:] = frames[first:]
-    return "".join(shown.format()).rstrip()
 
 
 if __name__ == "__main__":
