@@ -9,7 +9,9 @@ import sys
 import pytest
 
 from quorate import BlockingClient
+from quorate.node.testing.cluster import MemoryCluster
 from tests.node.test_everyday_programs import until
+from tests.tokens import write_tokens
 
 END_SECONDS = 60
 KINDS = ("loop", "thread", "process")
@@ -79,9 +81,22 @@ asyncio.run(Worker([in_process], WorkerSettings(urls=sys.argv[1])).run_until_sig
 
 
 @pytest.fixture
-def client(quorate_cluster, command_line):
+def tokens(tmp_path):
+    return write_tokens(tmp_path / "tokens.toml")
+
+
+@pytest.fixture
+def quorate_cluster(tmp_path, tokens, command_line):
+    """A cluster on which workers have the least rights."""
+    command_line.environment["QUORATE_TOKEN"] = tokens["work"]
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(quorate_cluster, command_line, tokens):
     (command_line.directory / "shop.py").write_text(TASKS)
-    with BlockingClient(quorate_cluster.url) as made:
+    with BlockingClient(quorate_cluster.url, token=tokens["admin"]) as made:
         yield made
 
 
@@ -148,7 +163,9 @@ def test_the_worker_reports_for_processes_that_cannot_import_the_setup(
     (command_line.directory / "main.py").write_text(SETUP + MAIN)
     command = [sys.executable, "main.py", quorate_cluster.url]
 
-    with subprocess.Popen(command, cwd=command_line.directory) as worker:
+    with subprocess.Popen(
+        command, cwd=command_line.directory, env=command_line.environment
+    ) as worker:
         try:
             run(client, "process", "fail")
         finally:

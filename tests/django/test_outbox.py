@@ -48,6 +48,7 @@ def items(client):
 
 
 @with_least_rights
+@pytest.mark.slow
 def test_only_committed_tasks_are_submitted(client):
     with transaction.atomic():
         tasks.pack.enqueue("rolled back")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 from collections.abc import Sequence
@@ -14,12 +15,14 @@ from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
+from quorate import Worker, WorkerSettings
 from quorate.gateway import BlockingClient, Client, InvalidRequest, Submission
 from quorate.gateway.tracing.active import attached, current_ids
 from quorate.node import Context, task
 from quorate.node.logs import JsonFormatter, LineFormatter
 from quorate.node.testing.cluster import MemoryCluster
 from tests.gateway.tracing.process_handlers import where_in_process
+from tests.tokens import write_tokens
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 BODY = {"type": "where", "data": None}
@@ -80,6 +83,25 @@ def test_a_task_has_one_trace(
     (run,) = (span for span in spans if span.name == f"run {name}")
     assert run.context is not None
     assert [int(each, 16) for each in ids] == [run.context.trace_id, run.context.span_id]
+
+
+async def test_a_trace_is_whole_with_the_least_rights(tmp_path, recorded):
+    tokens = write_tokens(tmp_path / "tokens.toml")
+
+    with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
+        worker = Worker([where], WorkerSettings(urls=cluster.url, token=tokens["work"]))
+        async with (
+            Client(cluster.url, token=tokens["submit"]) as client,
+            asyncio.TaskGroup() as group,
+        ):
+            group.create_task(worker.run())
+            await (await client.submit("where")).result(timeout=30)
+            worker.stop()
+
+    assert tree(recorded.get_finished_spans()) == {
+        "": ["submit where"],
+        "submit where": ["commit", "run where", "wait where"],
+    }
 
 
 async def test_a_submission_belongs_to_the_current_span(
