@@ -17,7 +17,7 @@ from quorate.gateway.client.declarations import Declaration
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.schedules import schedule_body
-from quorate.node.worker.declared import Declared, Key, Modules, declared_in
+from quorate.node.worker.declared import Declared, Key, Modules, declared_in, type_options_in
 from quorate.node.worker.schedules import Stated
 
 log = logging.getLogger(__name__)
@@ -26,7 +26,7 @@ _SETTERS = {"limit": "set_limit", "queue": "set_queue", "schedule": "put_schedul
 
 
 class Change(NamedTuple):
-    """What happens to one limit, queue or schedule."""
+    """What happens to one limit, queue, schedule or task type."""
 
     kind: str
     name: str
@@ -73,12 +73,29 @@ async def applied(client: Client, modules: Modules, options: ApplyOptions) -> As
     plan = _Plan(await _existing(client), options, options.owners(modules) | {*options.taken_over})
     for key, each in declared.items():
         plan.declare(key, each, is_change=await _is_change(client, key, each, plan.existing))
+    steps = plan.finish()
+    await _check_token(client, steps)
     writer = _Writer(client)
-    for step in plan.finish():
+    for step in steps:
         if not options.dry_run:
             await writer.carry_out(step)
         is_futile = step.change == "adopted" and not writer.records_owners
         yield Change(*step.key, "unchanged" if is_futile else step.change, step.note)
+
+
+async def apply_type_options(client: Client, modules: Modules, *, dry_run: bool) -> list[Change]:
+    """Make the handlers' options the defaults of their types, and return what that changes.
+
+    A refusal is only logged, because most workers set these options when they register.
+    """
+    options = type_options_in(modules)
+    try:
+        answer = await client.call("set_type_options", {"options": options, "dry_run": dry_run})
+    except RequestRefused as error:
+        if any(options.values()):
+            log.warning("the options of @task were not applied: %s", error)
+        return []
+    return [Change("type", name, "updated") for name in answer["changed"]]
 
 
 def is_too_new(error: RequestRefused, name: str) -> bool:
@@ -214,6 +231,15 @@ class _Writer:
                 "the cluster records no owners, so nothing can be pruned or renamed:"
                 " upgrade its nodes, run `quorate cluster upgrade`, and apply again"
             )
+
+
+async def _check_token(client: Client, steps: list[_Step]) -> None:
+    limits = [s.key.name for s in steps if s.key.kind == "limit" and (s.body or s.leaving)]
+    if limits and (token := await client.call("access", {}))["queues"] is not None:
+        raise ConfigurationError(
+            f"changing the limit {limits[0]} needs a token for all queues, but the token"
+            f" {token['name']} is valid only for {', '.join(token['queues'])}"
+        )
 
 
 async def _existing(client: Client) -> dict[Key, Object]:

@@ -58,7 +58,7 @@ class Caller(NamedTuple):
         """
         if self.queues is None or (queue is not None and self.may_use(queue)):
             return
-        wrong = "name one of them in `queue`" if queue is None else f"not for {queue}"
+        wrong = "name one of them in `queue` (--queue)" if queue is None else f"not for {queue}"
         raise self._forbidden(f"{wrong}{advice}")
 
     def check_hidden(self, queue: str, what: str) -> None:

@@ -19,7 +19,7 @@ _ALWAYS = READS | {
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
-    "emit", "keep_logs",
+    "emit", "keep_logs", "set_type_options",
 }  # fmt: skip
 _IF_NAMED = ("cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "submit")
 _RETRY_SAFETY = {

@@ -14,6 +14,7 @@ from quorate.gateway.resources import (
     queues,
     schedules,
     searches,
+    task_types,
     tasks,
     workers,
 )
@@ -27,6 +28,7 @@ RESOURCES = (
     dead_letters.resource,
     queues.resource,
     limits.resource,
+    task_types.resource,
     operations.resource,
     schedules.resource,
     workers.resource,

@@ -96,7 +96,7 @@ class _TaskIdentity(TypedDict):
 
 class TaskResponse(_TaskIdentity, ReturnedOptions):
     status: Status
-    attempts: Count
+    attempts: Annotated[Count, "How many attempts have failed."]
     deliveries: Count
     traceparent: str | None
     tracestate: str | None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from prometheus_client.core import Metric
 
@@ -30,11 +30,11 @@ from quorate.gateway.resources.attempts import check_token
 from quorate.gateway.resources.submissions import type_options_of
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.resources.task_options import (
-    OPTIONS_OF_TYPE,
     check_name,
     check_tags,
     check_type,
 )
+from quorate.gateway.resources.task_types import check_options, not_in_effect
 from quorate.gateway.schema import field_types, metrics, queries, timestamps
 from quorate.gateway.schema.field_types import number
 from quorate.gateway.schema.fields import Field, Members, Shape
@@ -118,7 +118,7 @@ CHILD_PROCESSES = Field(
 )
 OPTIONS = Field(
     "options",
-    field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000),
+    check_options,
     "Default options for each task type. They apply when a submission omits an option. If a type "
     "is listed in `types` but not here, its previously stored defaults are removed.",
 )
@@ -286,6 +286,12 @@ class SessionResponse(TypedDict):
     worker_id: Id
     lease_seconds: Seconds
     heartbeat_seconds: Seconds
+    ignored_options: NotRequired[
+        Annotated[
+            list[str],
+            "The types whose `options` are not in effect, because the token is limited to queues.",
+        ]
+    ]
 
 
 class LeasesResponse(TypedDict):
@@ -331,9 +337,9 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageRe
 async def register(call: Call, registration: Registration) -> Reply[SessionResponse]:
     """Register a worker, which starts its session."""
     session, options = registration
-    if not is_for_all_queues():
-        options = None  # They affect all queues, so only a token for all queues may set them.
-    async with call.service.type_options.registering(options, session.worker_id):
+    # Options affect all queues, so only a token for all queues may set them.
+    allowed = options if is_for_all_queues() else None
+    async with call.service.type_options.registering(allowed, session.worker_id):
         committed = await call.service.propose(session)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: SessionResponse = {
@@ -341,6 +347,8 @@ async def register(call: Call, registration: Registration) -> Reply[SessionRespo
         "lease_seconds": number(lease_ms),
         "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
     }
+    if options and not allowed and (ignored := not_in_effect(call, options.options)):
+        registered["ignored_options"] = ignored
     headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}
     return Reply(registered, 201, headers)
 

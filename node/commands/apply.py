@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from quorate.gateway.client.client import Client
-from quorate.node.applying import ApplyOptions, Change, applied
+from quorate.node.applying import ApplyOptions, Change, applied, apply_type_options
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.options import client_options, option
 from quorate.node.commands.output import print_table
@@ -39,7 +39,8 @@ def apply(
     """Create and update the limits, queues and schedules that MODULE declares.
 
     The module declares them with Limit, Queue and @schedule, and becomes their owner. A renamed
-    schedule replaces the old one. Nothing else is deleted without --prune.
+    schedule replaces the old one. Nothing else is deleted without --prune. The options of @task
+    become the defaults of their task types.
     """
     objects = load_objects(modules)
     return with_client(
@@ -59,6 +60,8 @@ async def apply_and_print(
     try:
         async for change in applied(client, modules, options):
             rows.append(change._asdict())  # noqa: PERF401 - A failure must keep the rows so far.
+        of_types = await apply_type_options(client, modules, dry_run=options.dry_run)
+        rows += [change._asdict() for change in of_types]
     finally:
         if rows:
             print_table(rows, Change._fields, wants_json=wants_json)

@@ -12,6 +12,7 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import ListGroup, hand_down, with_client
 from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import print_object, print_table
+from quorate.node.terminal import echo
 
 COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "owners")
 
@@ -31,6 +32,12 @@ def limits(context: click.Context, *, url: str, patience: float, wants_json: boo
         rows = found if wants_json else map(_row, found)
         columns = (*COLUMNS, "paused") if any(each.get("pauses") for each in found) else COLUMNS
         print_table(rows, columns, wants_json=wants_json)
+        for use in (await client.call("limits", {"limit": 1})).get("unknown", ()):
+            echo(
+                f"Tasks of the type {use['type']} in the queue {use['queue']} name the limit"
+                f" {use['name']}, which does not exist, so it does not limit them.",
+                err=True,
+            )
         return 0
 
     return with_client(url, patience, work)

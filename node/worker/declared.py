@@ -10,7 +10,7 @@ from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.declarations import Declaration, Limit
 from quorate.node.worker.handlers import by_type, load_modules
 from quorate.node.worker.schedules import Stated, schedules_of
-from quorate.node.worker.tasks import Handler
+from quorate.node.worker.tasks import Handler, options_of
 
 Kind = Literal["limit", "queue", "schedule"]
 
@@ -66,6 +66,12 @@ def declared_in(modules: Modules) -> dict[Key, Declared]:
             values[Key("schedule", name)] = schedules[name]
             owners.setdefault(Key("schedule", name), {})[module] = None
     return {key: Declared(values[key], tuple(owners[key])) for key in sorted(values)}
+
+
+def type_options_in(modules: Modules) -> dict[str, dict[str, Any]]:
+    """The `@task` options of each handler in the modules, by task type."""
+    handlers = by_type([handler for each in modules.values() for handler in _handlers(list(each))])
+    return {type_: {} for type_ in handlers} | options_of(handlers)
 
 
 def limits_in(objects: Iterable[object]) -> list[Limit]:

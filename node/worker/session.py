@@ -222,6 +222,13 @@ class Session:
         if ask.body["id"] != self.worker_id:
             return
         if status < 400:
+            if ignored := value.get("ignored_options"):
+                log.warning(
+                    "tasks that are submitted by name do not get the @task options of %s, because"
+                    " this worker's token is limited to queues: run `quorate apply` with a token"
+                    " for all queues",
+                    ", ".join(ignored),
+                )
             self.heartbeat_seconds = value["heartbeat_seconds"]
             self.calls.actions.append(Joined(self.worker_id, value["heartbeat_seconds"]))
             self._epoch = 0

@@ -54,6 +54,10 @@ class OptionsByType:
         for (namespace, _), options in self._by_type.items():
             yield namespace, options
 
+    def get(self, namespace: str, type_: str) -> TypeOptions | None:
+        """The options of a type, if it has any."""
+        return self._by_type.get((namespace, type_))
+
     def set(self, namespace: str, type_: str, options: TypeOptions | None) -> bool:
         """Replace the options of a type, or remove them if *options* is None.
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, Lease, TaskStatus, WorkerStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.records.queues import Queue
@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,
+    all_queues,
     no_queue,
     of_queue,
     of_worker,
@@ -223,3 +224,17 @@ def _queue(queue: Queue) -> QueueView:
         settings=queue.settings,
         owners=queue.owners,
     )
+
+
+@dataclass(frozen=True, slots=True)
+class GetTypeOptions(Query[tuple[TypeOptions, ...]]):
+    """The default options of those of the task types that have any."""
+
+    types: tuple[str, ...]
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetTypeOptions, scope=all_queues, hides=Hides.NOTHING)
+def _type_options(state: State, query: GetTypeOptions) -> tuple[TypeOptions, ...]:
+    found = (state.type_options.get(query.namespace, type_) for type_ in query.types)
+    return tuple(each for each in found if each is not None)

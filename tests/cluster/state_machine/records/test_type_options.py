@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.records import type_options
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.state_machine.conftest import Driver
 
@@ -41,6 +42,12 @@ def pay(task_id="a", *, left_out=EVERYTHING, **fields):
 
 def set_options(driver, *options, types=()):
     return driver.do(SetTypeOptions(types, options))
+
+
+def test_the_options_of_types_can_be_read(driver):
+    set_options(driver, PAY, TypeOptions("other", priority=1))
+
+    assert driver.machine.answer(GetTypeOptions(("unknown", "pay"))) == (PAY,)
 
 
 def test_what_a_submission_leaves_out_is_as_its_type_says(driver):

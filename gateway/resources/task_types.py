@@ -1,0 +1,77 @@
+"""`/types`: the default options of task types, which workers also set when they register."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
+from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import OPERATE
+from quorate.gateway.resources.submissions import type_options_of
+from quorate.gateway.resources.task_options import OPTIONS_OF_TYPE, check_type
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.resource import ALL_QUEUES, Feature, Resource, members_of
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Call
+
+resource = Resource("/types", since=Feature("options of task types", OPTIONS_KEPT_FROM))
+
+check_options = field_types.object_of(check_type, OPTIONS_OF_TYPE.nested(), entries_max=1_000)
+
+OPTIONS = Field(
+    "options",
+    check_options,
+    "Default options for each task type. `{}` removes those of a type. Other types keep theirs.",
+    is_required=True,
+)
+DRY_RUN = Field("dry_run", field_types.boolean, "Only say what would change.", default=False)
+
+
+class TypeChangesResponse(TypedDict):
+    changed: Annotated[list[str], "The types that had other options."]
+
+
+@resource.route(
+    "POST",
+    "/options",
+    roles=OPERATE,
+    scope=ALL_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("OptionsOfTypes", OPTIONS, DRY_RUN)),
+)
+async def set_type_options(call: Call, body: Members) -> Reply[TypeChangesResponse]:
+    """Replace the default options of task types. They apply when a submission omits an option."""
+    service = call.service
+    options = (
+        type_options_of(type_, each, service.defaults, service.rules)
+        for type_, each in body[OPTIONS].items()
+        if each.values
+    )
+    command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
+    stored = (await service.replica.read(GetTypeOptions(command.types))).value
+    differing = {each.type for each in set(stored) ^ set(command.options)}
+    changes: TypeChangesResponse = {"changed": sorted(differing)}
+    if body[DRY_RUN] or not differing:
+        return Reply(changes)
+    return Reply(changes, headers=write_headers(await service.propose(command)))
+
+
+def not_in_effect(call: Call, options: tuple[TypeOptions, ...]) -> list[str]:
+    """The types for which this node knows other options than these.
+
+    Options that name a hidden queue always count as such, so that a guess reveals no queue.
+    """
+    types = tuple(each.type for each in options)
+    caller = current_caller()
+    stored = {
+        each
+        for each in call.service.replica.machine.answer(GetTypeOptions(types))
+        if caller is None or each.queue is None or caller.may_use(each.queue)
+    }
+    return [each.type for each in options if each not in stored]
