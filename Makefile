@@ -8,7 +8,7 @@ PROCESSES ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 MINUTES ?= 30
 # tests/suites.py describes the suites.
 comma := ,
-SUITE = $(if $(SLOW),quick$(comma)slow,quick)
+SUITE = $(if $(SLOW),quick$(comma)slow$(comma)faults,quick)
 bin := $(VENV)/bin
 
 # Tests and the demo start many processes. Without saved bytecode, each would compile all sources.
@@ -36,7 +36,7 @@ integrations: $(VENV)/.for-development ## Run the long tests with Docker, Kubern
 	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
 		scripts/timed 'make integrations' \
 		scripts/docker-engine $(bin)/python -m pytest --suite=integration $(TEST_FLAGS)
-	@$(MAKE) --no-print-directory pythons
+	@$(MAKE) --no-print-directory cover pythons
 
 # 3.14 is the newest Python for which releases have compiled wheels.
 pythons: ## Run the worker's and the end-to-end tests on Python 3.15, and compiled on 3.14

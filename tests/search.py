@@ -74,6 +74,11 @@ class Kind(NamedTuple):
     jobs: Callable[[random.Random], Iterator[Job]]  # Never ends.
 
 
+def faults(dice: random.Random) -> Iterator[Job]:
+    while True:
+        yield _pytest(dice, "tests", "--suite=faults", "--numprocesses=4", "--dist=loadfile")
+
+
 def simulations(dice: random.Random) -> Iterator[Job]:
     while True:
         seed = dice.randrange(SEEDS)
@@ -92,7 +97,7 @@ def soaks(dice: random.Random) -> Iterator[Job]:
 def crashes(dice: random.Random) -> Iterator[Job]:
     for name in cycle(dice.sample(sorted(CRASHES), len(CRASHES))):
         yield _pytest(
-            dice, f"tests/crash/test_{name}.py", "--suite=quick,slow,search", **CRASHES[name]
+            dice, f"tests/crash/test_{name}.py", "--suite=quick,slow,faults,search", **CRASHES[name]
         )
 
 
@@ -112,6 +117,7 @@ def hunts(dice: random.Random) -> Iterator[Job]:
 
 
 KINDS = {
+    "faults": Kind(1, faults),  # It is the first, so that every search runs the whole suite.
     "simulations": Kind(3, simulations),
     "soaks": Kind(2, soaks),
     "experiments": Kind(3, experiments),

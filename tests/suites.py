@@ -1,4 +1,4 @@
-"""The four suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
+"""The five suites. Every test belongs to exactly one, and `pytest --suite=NAME,NAME` selects them.
 
 The closest marker decides: that of the case, the function, the module, and then the folder. So the
 quick test of an integration is marked `slow`, in a module or folder of the suite `integration`.
@@ -11,6 +11,7 @@ import pytest
 QUICK = "quick"  # The tests without a marker, which `make test` runs.
 MARKERS = {
     "slow": "takes seconds; `.ci/run` and `make test SLOW=1` run it",
+    "faults": "injects faults into real processes; `make search` and `make test SLOW=1` run it",
     "integration": "a long test with another product; `make integrations` runs it",
     "search": "looks for rare bugs, or takes minutes; `make search` runs it",
 }
@@ -23,7 +24,7 @@ FOLDERS = {
 }
 
 
-def one_in_gate(first, *others):
+def others_in_search(first, *others):
     """The cases of a long test. All but the first belong to the suite `search`."""
     return [first, *(pytest.param(each, marks=pytest.mark.search) for each in others)]
 
@@ -31,7 +32,7 @@ def one_in_gate(first, *others):
 def pytest_addoption(parser):
     parser.addoption(
         "--suite",
-        default="quick,slow,integration",
+        default="quick,slow,faults,integration",
         help=f"Run only these suites, separated by commas: {', '.join(SUITES)}. By default, all "
         "but search.",
     )

@@ -13,7 +13,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import EventsGone, LeaseLost
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.conftest import CommandLine
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
@@ -66,8 +66,8 @@ async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
     assert newer["lease_token"] > lease["lease_token"] + 1_000_000
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", one_in_gate(5, 8))
+@pytest.mark.faults
+@pytest.mark.parametrize("seed", others_in_search(5, 8))
 async def test_nodes_that_are_killed_while_a_restored_cluster_forms_lose_nothing(
     command_line: CommandLine,
     small_cluster: list[str],

@@ -50,7 +50,7 @@ async def until_leased(client: Client, task_id: str) -> None:
         await anext(events)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("fault", ["killed", "stopped", "frozen"])
 async def test_a_node_that_goes_takes_no_call_along(
     start_cluster: StartCluster, fault: str
@@ -78,7 +78,7 @@ async def test_a_node_that_goes_takes_no_call_along(
     assert listed == submitted
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_result_is_waited_for_past_the_node_that_was_asked(
     start_cluster: StartCluster,
 ) -> None:

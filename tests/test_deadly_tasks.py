@@ -13,7 +13,7 @@ from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import LocalCluster
 from tests.conftest import StartCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 LEASE_SECONDS = 1.5
 

@@ -178,7 +178,7 @@ async def test_acknowledged_tasks_complete_once_whoever_dies_or_freezes(
     assert await hashes_at_one_index(cluster) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_silent_past_its_lease_cannot_complete_its_task(
     start_cluster: StartCluster,
 ) -> None:
@@ -195,7 +195,7 @@ async def test_a_worker_silent_past_its_lease_cannot_complete_its_task(
         assert await handle.result() == "mine"
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_workers_that_join_take_their_share(start_cluster: StartCluster) -> None:
     cluster = await start_cluster(nodes=3, workers=2, slots=1)
     async with Client(cluster.urls) as client:

@@ -16,7 +16,7 @@ TASKS = 200
 KILLED_AFTER = 150  # The number of events before the node is killed.
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_reader_goes_on_on_another_node_without_a_gap_or_a_repeat(
     start_cluster: Callable[..., Awaitable[LocalCluster]],
 ) -> None:

@@ -11,7 +11,7 @@ import pytest
 from quorate.gateway import Client
 from tests.conftest import StartCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 TASKS = 120
 KEYS = 5

@@ -42,7 +42,7 @@ GROWTH_BYTES_MAX = round(1.15 * MEMORY_BYTES_MAX) + max(SNAPSHOT_BYTES, MEMORY_B
 GROWTH_BYTES_MAX += (16 + 32) * MIB
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_full_cluster_refuses_tasks_on_every_node_and_completes_what_it_has(
     start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,7 +15,7 @@ from tests.peers import WAIT_SECONDS, Peer
 HEARTBEAT_SECONDS = 20.0
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
 async def test_a_worker_takes_its_leases_along_and_is_given_what_came_meanwhile(
     start_cluster: Callable[..., Awaitable[LocalCluster]], *, is_leader: bool

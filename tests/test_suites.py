@@ -12,8 +12,8 @@ ROOT = Path(__file__).parents[1]
 FILES = {
     "test_plain.py": "def test_unmarked(): ...\n@pytest.mark.slow\ndef test_slow(): ...",
     "test_hunt.py": "pytestmark = pytest.mark.slow\n@pytest.mark.search\ndef test_hunt(): ...",
-    "test_cases.py": "from tests.suites import one_in_gate\n@pytest.mark.slow\n"
-    "@pytest.mark.parametrize('n', one_in_gate(1, 2))\ndef test_case(n): ...",
+    "test_cases.py": "from tests.suites import others_in_search\n@pytest.mark.slow\n"
+    "@pytest.mark.parametrize('n', others_in_search(1, 2))\ndef test_case(n): ...",
     "docker/test_it.py": "def test_long(): ...\n@pytest.mark.slow\ndef test_bring_up(): ...",
 }
 

@@ -11,7 +11,7 @@ import pytest
 from quorate.gateway.client.client import Client
 from tests.conftest import StartCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 EXCLUSIONS: dict[str, dict[str, Any]] = {
     "key": {"key": "customer-42"},

@@ -39,7 +39,7 @@ async def concluded(name: str, port: int, *, is_broken: bool) -> Outcome:
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(name, marks=pytest.mark.slow if name == IN_THE_GATE else pytest.mark.search)
+        pytest.param(name, marks=pytest.mark.faults if name == IN_THE_GATE else pytest.mark.search)
         for name in SHEETS
     ],
 )

@@ -67,7 +67,7 @@ async def test_there_are_points_enough_and_each_has_one_name() -> None:
     assert len(calls) >= POINTS_MIN
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("point", TRIED)
 async def test_a_death_at_this_point_loses_nothing(
     ledger: Ledger, point: str, report: Report

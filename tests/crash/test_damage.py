@@ -26,7 +26,7 @@ from tests.crash.disks import SmallDisk, why_not
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.crash.syncs import failing_sync
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -113,7 +113,7 @@ REFUSED: dict[str, Damage] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("damage", drawn(REFUSED, variable="QUORATE_TEST_DAMAGES", default=2))
 async def test_a_node_refuses_a_damaged_file_and_its_advice_brings_it_back(
     ledger: Ledger, damage: str, report: Report
@@ -133,7 +133,7 @@ async def test_a_node_refuses_a_damaged_file_and_its_advice_brings_it_back(
     report(words)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_missing_snapshot_is_not_taken_for_an_empty_beginning(ledger: Ledger) -> None:
     victim = await prepare_a_victim(ledger, is_log_cut=True)
     snapshot_of(ledger.nodes.data[victim]).unlink()
@@ -180,7 +180,7 @@ async def test_a_stale_snapshot_beside_the_newest_changes_nothing(
     await ledger.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_log_whose_end_is_cut_off_catches_up(ledger: Ledger) -> None:
     """The node treats the truncation as a torn write, and gets the entries from the other nodes."""
     victim = await prepare_a_victim(ledger)
@@ -191,7 +191,7 @@ async def test_a_log_whose_end_is_cut_off_catches_up(ledger: Ledger) -> None:
     await ledger.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_missing_log_is_not_taken_for_an_empty_one(ledger: Ledger) -> None:
     """A member without its log has also forgotten its votes, so it must not vote again."""
     victim = await prepare_a_victim(ledger)
@@ -208,7 +208,7 @@ async def test_a_missing_log_is_not_taken_for_an_empty_one(ledger: Ledger) -> No
 # Disks.
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_full_disk_stops_the_node_and_room_brings_it_back(
     tmp_path: Path, seed: int, report: Report
 ) -> None:
@@ -238,8 +238,8 @@ async def test_a_full_disk_stops_the_node_and_room_brings_it_back(
         disk.unmount()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("role", one_in_gate("leader", "follower"))
+@pytest.mark.faults
+@pytest.mark.parametrize("role", others_in_search("leader", "follower"))
 async def test_a_failed_sync_stops_the_node_at_once(
     ledger: Ledger, role: str, report: Report
 ) -> None:

@@ -13,7 +13,7 @@ from quorate.cluster.errors import NoQuorum
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.ports import next_base
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 
 async def submit(cluster, name, count, *, data="x", **options):

@@ -9,7 +9,7 @@ import pytest
 
 from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report, skip_out_loud
 from tests.crash.ledger import Ledger
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,7 @@ def is_compiled_elsewhere() -> bool:
     return done.stdout.strip() == "False"
 
 
-@pytest.mark.parametrize("interpreted", one_in_gate(["node1"], ["node1", "node2"]))
+@pytest.mark.parametrize("interpreted", others_in_search(["node1"], ["node1", "node2"]))
 async def test_both_forms_come_to_the_same_states_and_read_each_other_s_snapshots(
     make_nodes: MakeNodes, seed: int, report: Report, interpreted: list[str]
 ) -> None:

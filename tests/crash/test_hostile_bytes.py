@@ -115,7 +115,7 @@ UNWELCOME: dict[str, tuple[bytes, str]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize(("content", "reason"), UNWELCOME.values(), ids=UNWELCOME.keys())
 async def test_a_stranger_is_dropped_with_one_line_that_says_why(
     ledger: Ledger, content: bytes, reason: str
@@ -129,7 +129,7 @@ async def test_a_stranger_is_dropped_with_one_line_that_says_why(
     assert reason in line
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_half_a_greeting_is_dropped_once_it_has_been_silent(ledger: Ledger) -> None:
     async with Stranger(ledger.nodes, victim=VICTIM) as stranger:
         await stranger.send(greeting()[:10])
@@ -138,7 +138,7 @@ async def test_half_a_greeting_is_dropped_once_it_has_been_silent(ledger: Ledger
     assert await ledger.nodes[VICTIM].line("closing the silent connection")
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_greeting_that_drips_in_is_not_waited_for(ledger: Ledger) -> None:
     """A client that sends one byte at a time must not keep a connection open forever."""
     async with Stranger(ledger.nodes, victim=VICTIM) as stranger:
@@ -177,7 +177,7 @@ async def test_garbage_never_brings_a_node_down(ledger: Ledger, report: Report) 
     assert len(lines) <= 100
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_many_idle_connections_cost_little_and_are_dropped(
     ledger: Ledger, report: Report
 ) -> None:
@@ -360,7 +360,7 @@ OUT_OF_REACH: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("message", OUT_OF_REACH.values(), ids=OUT_OF_REACH.keys())
 async def test_a_member_cannot_push_the_term_out_of_reach(
     tmp_path: Path, message: dict[str, Any], seed: int

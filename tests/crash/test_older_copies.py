@@ -12,7 +12,7 @@ from tests.crash.conftest import MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.ports import HOST, next_port
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 BEFORE, AFTER = 40, 200  # Acknowledged tasks before and after the copy.
 
@@ -33,7 +33,7 @@ def put_back(nodes: Nodes) -> None:
     nodes.data["node2"].with_name("copy").rename(nodes.data["node2"])
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_an_older_copy_and_a_node_that_was_away_elect_nobody_who_lacks_their_tasks(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
@@ -105,8 +105,8 @@ async def start_a_copy(nodes: Nodes, name: str) -> Nodes:
     return elsewhere
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", one_in_gate("node1", "node3"))
+@pytest.mark.faults
+@pytest.mark.parametrize("name", others_in_search("node1", "node3"))
 async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     make_nodes: MakeNodes, seed: int, name: str
 ) -> None:
@@ -132,7 +132,7 @@ async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     await ledger.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_node_that_moved_takes_the_place_of_one_that_answers_no_more(
     make_nodes: MakeNodes, seed: int
 ) -> None:

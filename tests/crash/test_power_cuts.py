@@ -63,7 +63,7 @@ async def make_powered(tmp_path: Path) -> AsyncIterator[MakePowered]:
             await nodes.close()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_all(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:

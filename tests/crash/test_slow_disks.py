@@ -11,9 +11,9 @@ import pytest
 
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash.syncs import slow_syncs
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 WRITERS = 4
 PATIENCE_SECONDS = 40
@@ -69,7 +69,7 @@ async def writing(tmp_path, free_port):
         await asyncio.gather(*writers, return_exceptions=True)
 
 
-@pytest.mark.parametrize("seconds", one_in_gate(1.0, 4.5))
+@pytest.mark.parametrize("seconds", others_in_search(1.0, 4.5))
 async def test_a_leader_with_a_slow_disk_gives_way(writing, seconds, report, tmp_path):
     slow = writing.leader
     before = await writing.rate(300)

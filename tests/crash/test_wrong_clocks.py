@@ -12,7 +12,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from tests.crash import wrong_clock_node
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 DAY_SECONDS = 86_400
 
@@ -56,8 +56,8 @@ async def lead_for_one_write(cluster, name):
             await client.submit("echo", 1)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("calendars", one_in_gate("+2d", "+600s", "-2d"), indirect=True)
+@pytest.mark.faults
+@pytest.mark.parametrize("calendars", others_in_search("+2d", "+600s", "-2d"), indirect=True)
 async def test_delays_dates_and_results_outlast_a_leader_with_a_wrong_clock(cluster):
     async with Client(cluster.urls) as client:
         done = await client.submit("echo", "kept", idempotency_key="order-1")
@@ -153,7 +153,7 @@ def hosts(tmp_path, free_port):
     return start
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
     async with hosts(3) as three:
         await three.set_clocks(-2 * DAY_SECONDS, ["node1", "node2"])
@@ -162,8 +162,8 @@ async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
         await three.check_tasks()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("nodes", one_in_gate(1, 3))
+@pytest.mark.faults
+@pytest.mark.parametrize("nodes", others_in_search(1, 3))
 async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts, nodes):
     async with hosts(nodes, error_seconds=-2 * DAY_SECONDS) as behind:
         if nodes > 1:

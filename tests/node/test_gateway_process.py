@@ -31,7 +31,7 @@ def gateway(
         yield line.split(" serving HTTP at ")[1].split()[0], process
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_clients_and_workers_of_a_gateway_notice_no_nodes_death(
     start_cluster: Callable[..., Awaitable[LocalCluster]], command_line: CommandLine
 ) -> None:
@@ -75,7 +75,7 @@ def test_a_gateway_stays_on_the_loopback_without_a_secret(command_line: CommandL
     assert "can be reached from other hosts" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_a_taken_port_is_told(command_line: CommandLine, small_cluster: list[str]) -> None:
     taken = small_cluster[0].removeprefix("http://")
     done = command_line.run("gateway", "--cluster", f"node1={small_cluster[0]}", "--http", taken)

@@ -18,7 +18,7 @@ from tests.command_server import CommandServer
 from tests.conftest import CommandLine
 from tests.ports import next_base
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 EVERYONE = "node1, node2, node3, worker1"
 

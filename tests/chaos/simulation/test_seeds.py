@@ -14,7 +14,7 @@ from quorate.chaos.checkers.tasks import LEGAL
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 SEEDS = [1_001, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1_002, 1_008))]
 
@@ -54,7 +54,7 @@ def test_the_promises_of_output_and_logs_hold() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", one_in_gate(("0", "1"), ("4", "9")))
+@pytest.mark.parametrize("seeds", others_in_search(("0", "1"), ("4", "9")))
 def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     runs = [

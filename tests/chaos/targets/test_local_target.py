@@ -20,9 +20,9 @@ from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Unsupported, alone, deaf, ring_of_majorities
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalSettings, wait_until
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.faults
 
 
 @pytest.fixture(autouse=True)
@@ -129,7 +129,7 @@ async def test_a_restart_is_another_start(target: LocalTarget) -> None:
     assert not target.has_ended("node1")
 
 
-@pytest.mark.parametrize("fault", one_in_gate("slow", "throttle", "lose"))
+@pytest.mark.parametrize("fault", others_in_search("slow", "throttle", "lose"))
 async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(
     target: LocalTarget, fault: str
 ) -> None:

@@ -58,7 +58,7 @@ async def roll(
     return await asyncio.to_thread(command_line.run, "cluster", "roll", *options, *arguments)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_clients_notice_nothing_of_a_rolling_restart(
     start_cluster: StartCluster, command_line: CommandLine, tmp_path: Path
 ) -> None:
@@ -97,7 +97,7 @@ async def test_clients_notice_nothing_of_a_rolling_restart(
     assert len(results) == 50
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_it_stops_at_the_first_problem_and_says_how_to_go_on(
     start_cluster: StartCluster, command_line: CommandLine, tmp_path: Path
 ) -> None:

@@ -95,7 +95,7 @@ def test_only_ports_that_others_hold_are_told_as_taken(tmp_path: Path, free_port
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_cluster_whose_ports_were_just_taken_does_not_join_who_took_them(
     tmp_path: Path, free_port: int
 ) -> None:
@@ -123,7 +123,7 @@ async def test_a_cluster_whose_ports_were_just_taken_does_not_join_who_took_them
             assert len(await client.workers()) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_is_known_by_its_session_not_by_its_name(
     start_cluster: StartCluster,
 ) -> None:
@@ -138,7 +138,7 @@ async def test_a_worker_is_known_by_its_session_not_by_its_name(
         assert announced in {worker["id"] for worker in await client.workers()}
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_one_damaged_node_does_not_keep_the_majority_from_starting(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -154,7 +154,7 @@ async def test_one_damaged_node_does_not_keep_the_majority_from_starting(
     assert "identity is damaged" in cluster.given_up["node2"]
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_without_a_majority_that_is_whole_the_start_fails(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -176,7 +176,7 @@ async def test_every_process_is_gone_when_the_context_ends(start_cluster: StartC
     assert {child.status for child in cluster.children.values()} == {0}
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_frozen_process_is_thawed_to_stop_by_itself(start_cluster: StartCluster) -> None:
     cluster = await start_cluster(nodes=1, workers=0)
     cluster.freeze("node1")
@@ -186,7 +186,7 @@ async def test_a_frozen_process_is_thawed_to_stop_by_itself(start_cluster: Start
     assert cluster.children["node1"].status == 0
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_node_comes_back_on_what_it_had(start_cluster: StartCluster) -> None:
     cluster = await start_cluster(nodes=1, workers=0)
     async with cluster.client("node1") as client:
@@ -212,7 +212,7 @@ async def test_waiting_for_a_process_that_died_ends_with_its_last_words(
             await cluster.wait_ready()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_children_die_with_a_parent_that_is_killed(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:
@@ -246,7 +246,7 @@ async def test_ctrl_c_stops_everything_and_is_a_good_end(
         await until_gone(children)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_second_ctrl_c_ends_at_once_and_clears_the_temporary_data_away(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:
@@ -284,7 +284,7 @@ async def test_a_taken_port_is_told_in_one_sentence(
     assert told["text"] == f"{taken}, so node1 uses {free_port + 2}."
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_child_that_dies_is_started_again_only_on_request(
     command_line: CommandLine, free_port: int
 ) -> None:

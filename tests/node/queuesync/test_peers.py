@@ -145,7 +145,7 @@ def test_any_peer_takes_requests_and_one_handles_them_in_order(peers: Peers) -> 
     assert answers == [f"{n} by {handler}" for n in range(3)] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_after_the_leaders_death_the_next_request_is_handled_by_another(peers: Peers) -> None:
     leader = leader_of(peers)
     with peers.asker(leader) as asker:  # Its coordinator is killed, so it connects to another one.
@@ -157,7 +157,7 @@ def test_after_the_leaders_death_the_next_request_is_handled_by_another(peers: P
     assert answer != f"after by {leader}"
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("is_connected_to_leader", [True, False])
 def test_a_request_that_dies_with_its_leader_is_handled_by_the_next(
     peers: Peers, is_connected_to_leader: bool
@@ -185,7 +185,7 @@ def test_a_request_that_dies_with_its_leader_is_handled_by_the_next(
     assert peers.wait_for("handles next") != leader
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_a_failed_request_stays_failed_and_the_queue_goes_on(peers: Peers) -> None:
     with peers.asker("peer1") as asker:
         with pytest.raises(QueryFailed, match="ValueError: no such luck"):
@@ -194,7 +194,7 @@ def test_a_failed_request_stays_failed_and_the_queue_goes_on(peers: Peers) -> No
         assert asker.query_coordinator(b"next").startswith(b"next by peer")
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_peers_that_were_stopped_go_on_from_their_directories(peers: Peers) -> None:
     leader_of(peers)
     for process in peers.processes.values():

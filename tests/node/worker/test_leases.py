@@ -16,7 +16,7 @@ from quorate.node.worker.connection import WorkerConnection
 from quorate.node.worker.context import Context
 from quorate.node.worker.tasks import task
 from tests.node.working import working
-from tests.suites import one_in_gate
+from tests.suites import others_in_search
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
 LONG_LEASE_SECONDS = 60.0  # Long enough that no lease expires during a test.
@@ -31,7 +31,7 @@ async def url(start_cluster: StartCluster) -> str:
     return cluster.urls[0]
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_blocked_loop_loses_no_lease(url: str) -> None:
     @task("block")
     async def block(_context: Context, seconds: float) -> str:
@@ -45,7 +45,7 @@ async def test_a_blocked_loop_loses_no_lease(url: str) -> None:
     assert (ended["status"], ended["result"], ended["deliveries"]) == ("completed", "done", 1)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_blocked_thread_loses_no_lease(url: str) -> None:
     @task("block")
     def block(_context: Context, seconds: float) -> str:
@@ -89,9 +89,9 @@ def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("end", ["killed", "stopped"])
-@pytest.mark.parametrize("role", one_in_gate("leader", "follower"))
+@pytest.mark.parametrize("role", others_in_search("leader", "follower"))
 async def test_a_worker_takes_its_runs_along_when_its_node_ends(
     start_cluster: StartCluster, role: str, end: str
 ) -> None:
@@ -118,7 +118,7 @@ async def test_a_worker_takes_its_runs_along_when_its_node_ends(
     assert (ended["status"], ended["deliveries"], held.runs) == ("completed", 1, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_takes_its_runs_along_from_a_node_that_stands_still(
     start_cluster: StartCluster,
 ) -> None:
@@ -154,7 +154,7 @@ async def until_moved(client: Client, home: str) -> dict[str, Any]:
     return await wait_until(moved, what="the worker to move", timeout_seconds=END_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_what_was_leased_while_the_node_died_is_run_at_once(
     start_cluster: StartCluster,
 ) -> None:
@@ -180,7 +180,7 @@ async def test_what_was_leased_while_the_node_died_is_run_at_once(
     assert (ended["deliveries"], held.runs) == (1, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_frozen_past_its_lease_completes_nothing_twice(
     start_cluster: StartCluster,
 ) -> None:

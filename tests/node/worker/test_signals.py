@@ -44,7 +44,7 @@ async def until_processing(handle: Handle[object]) -> None:
     await wait_until(processing, what="the task to be leased", timeout_seconds=END_SECONDS)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 async def test_a_worker_asked_to_stop_ends_what_it_runs_and_leaves(
     url: str, number: signal.Signals
@@ -74,7 +74,7 @@ async def print_later(context):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_whose_terminal_is_closed_ends_what_it_runs_and_leaves(
     url: str, command_line: CommandLine
 ) -> None:
@@ -106,7 +106,7 @@ async def test_a_worker_whose_terminal_is_closed_ends_what_it_runs_and_leaves(
         assert await client.workers() == []
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_hands_back_what_does_not_end_within_the_drain_time(url: str) -> None:
     async with Client(url) as client:
         handle = await client.submit("sleep", 600)
@@ -120,7 +120,7 @@ async def test_a_worker_hands_back_what_does_not_end_within_the_drain_time(url: 
         assert (handed_back["status"], handed_back["attempts"], status) == ("pending", 0, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_second_signal_ends_a_worker_at_once(url: str) -> None:
     async with Client(url) as client:
         handle = await client.submit("sleep", 600)

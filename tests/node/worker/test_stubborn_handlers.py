@@ -41,7 +41,7 @@ def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[bytes]]
             process.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_handler_that_holds_the_gil_keeps_its_task(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url):
@@ -71,7 +71,7 @@ def workers_table(url: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
@@ -90,7 +90,7 @@ async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> N
     assert [line.split()[-1] for line in table.splitlines()] == ["slots", "2"]
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_restarts_when_its_slots_are_blocked(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2", "--restart-when-blocked", "2") as process:
@@ -105,7 +105,7 @@ async def test_a_worker_restarts_when_its_slots_are_blocked(url: str) -> None:
     assert (ended["status"], worker["blocked_slots"], is_running) == ("completed", 0, True)
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
@@ -118,7 +118,7 @@ async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="looks for processes in /proc")
-@pytest.mark.slow
+@pytest.mark.faults
 async def test_heartbeats_end_with_a_worker_that_is_killed_while_it_does_not_respond(
     url: str,
 ) -> None:
