@@ -49,7 +49,7 @@ class Observer:
         self.look(node, entry.index, state_hash)
 
     def ended(self, node: SimulatedNode) -> None:
-        """The process of *node* has ended."""
+        """The process of *node* has ended, or has failed and will store nothing more."""
         self._ended.setdefault(node.name, self._world.now)
 
     def started(self, node: SimulatedNode) -> None:

@@ -246,6 +246,7 @@ class Judge:
 
     def failed(self, node: SimulatedNode, error: BaseException) -> None:
         self.tell(f"{node.name} fails: {error}")
+        self.observer.ended(node)
         if node.name not in self.excuses or not isinstance(error, StorageError | OSError):
             self.broken("no node fails without a disk fault", f"{node.name}: {error}")
 
