@@ -15,6 +15,7 @@ from typing import NamedTuple, overload
 
 from quorate.cluster.state_machine.commands import Noted, SetCalendar
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.parts import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
@@ -62,8 +63,8 @@ def set_backs(state: State) -> list[SetBack]:
     return [SetBack(*each) for each in state.set_backs]
 
 
-def _update_set_backs(state: State, command: SetCalendar) -> list[tuple[int, int]]:
-    """Remember a jump back. Return the jumps that are undone: see `Part.calendar_changed`."""
+def _update_set_backs(state: State, command: SetCalendar) -> list[Correction]:
+    """Remember a jump back. Return what a jump forward undoes of each earlier one."""
     before_ms, now_ms = state.calendar_offset_ms, state.now.wall_ms + command.offset_ms
     known = set_backs(state)
     if command.offset_ms < before_ms:
@@ -72,8 +73,10 @@ def _update_set_backs(state: State, command: SetCalendar) -> list[tuple[int, int
     for each in known:
         if each.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:
             kept.append((each.offset_ms, each.date_ms, each.hides_outage))
-        else:
-            undone.append((min(each.date_ms, now_ms), each.offset_ms - before_ms))
+        size_ms = min(each.offset_ms, command.offset_ms) - before_ms
+        if size_ms > 0:
+            since_ms = each.date_ms - (each.offset_ms - before_ms)
+            undone.append(Correction(since_ms, min(each.date_ms, now_ms), size_ms))
     state.set_backs = tuple(kept[-SET_BACKS_MAX:])
     return undone
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
@@ -26,6 +26,14 @@ R = TypeVar("R")
 
 Row = tuple[Any, ...]  # A record as values that msgpack supports.
 Contents = Iterable[Sequence[Any]]  # The values of each section of one name; there may be none.
+
+
+class Correction(NamedTuple):
+    """A jump forward over dates that the calendar had passed before the clocks were set back."""
+
+    since_ms: int  # The moment of the jump back, as a date of the uncorrected calendar.
+    reached_ms: int  # The last of these dates.
+    size_ms: int  # How much of the jump back is undone.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,9 +69,9 @@ class Part:
     overrun_changed: Callable[[State, SharedSpec, int], None] | None = None
     # Whether the retry of a task must wait until its run that has timed out has stopped.
     forbids_overlap: Callable[[State, SharedSpec], bool] | None = None
-    # The calendar offset has changed. The list has an item for each jump back that this undoes:
-    # the date that the calendar had reached, and the size of the jump.
-    calendar_changed: Callable[[State, list[tuple[int, int]]], None] | None = None
+    # The calendar offset has changed. The list has an item for each jump back that this undoes,
+    # wholly or in part.
+    calendar_changed: Callable[[State, list[Correction]], None] | None = None
 
     def __post_init__(self) -> None:
         if self.records is not None and not self.sections:

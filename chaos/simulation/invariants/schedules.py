@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
-from quorate.cluster.state_machine.calendar import SET_BACK_MS_MIN, SET_BACKS_FROM
+from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
 from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -23,7 +23,12 @@ from quorate.cluster.state_machine.schedules.commands import (
     ScheduleChanged,
 )
 from quorate.cluster.state_machine.schedules.due_occurrences import BACKLOG_FROM, FULL_PAUSE_MS
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
+from quorate.cluster.state_machine.schedules.records import (
+    SET_BACK_MS,
+    CatchUp,
+    Definition,
+    Overlap,
+)
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
@@ -65,7 +70,7 @@ class _Followed:
 class _MissableTime:
     """The most time that a schedule can have missed: wall time, and the calendar's jumps forward.
 
-    A jump that undoes all jumps back counts only as far as it goes beyond them.
+    A jump that undoes jumps back counts only as far as it goes beyond them, unless it is small.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -81,9 +86,9 @@ class _MissableTime:
         if self._wall_ms:
             self.total_ms += wall_ms - self._wall_ms
         if offset_ms > self._offset_ms:
-            is_undone = self._origin_ms - offset_ms < SET_BACK_MS_MIN
-            self.total_ms += max(0, offset_ms - (self._origin_ms if is_undone else self._offset_ms))
-        if offset_ms > self._offset_ms or version < SET_BACKS_FROM:
+            is_small = offset_ms - self._offset_ms <= SET_BACK_MS
+            self.total_ms += max(0, offset_ms - (self._offset_ms if is_small else self._origin_ms))
+        if offset_ms > self._origin_ms or version < SET_BACKS_FROM:
             self._origin_ms = offset_ms
         self._wall_ms, self._offset_ms = wall_ms, offset_ms
 

@@ -9,6 +9,7 @@ from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
+    Correction,
     Loading,
     Part,
     Row,
@@ -71,10 +72,10 @@ def _forbids_overlap(state: State, spec: SharedSpec) -> bool:
     return schedule is not None and schedule.definition.overlap is not Overlap.ALLOW
 
 
-def _calendar_changed(state: State, undone: list[tuple[int, int]]) -> None:
+def _calendar_changed(state: State, undone: list[Correction]) -> None:
     schedules = state.of(Schedules)
-    for reached_ms, size_ms in undone:
-        schedules.calendar_restored(reached_ms, set_back_ms=size_ms)
+    for correction in undone:
+        schedules.calendar_restored(correction)
     is_sorted = state.machine_version >= calendar.SET_BACKS_FROM
     schedules.calendar_set_back(calendar.date_ms(state, state.now.wall_ms), is_sorted=is_sorted)
 

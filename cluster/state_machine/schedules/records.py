@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.new_task import (
     values_of_extras,
     values_of_spec,
 )
+from quorate.cluster.state_machine.parts import Correction
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -259,17 +260,17 @@ class Schedules:
             if schedule.after_ms > now_ms + SET_BACK_MS:
                 self.begin_anew(schedule, now_ms)
 
-    def calendar_restored(self, reached_ms: int, *, set_back_ms: int) -> None:
+    def calendar_restored(self, correction: Correction) -> None:
         """Undo `calendar_set_back`, because the clocks were corrected.
 
-        The occurrences up to *reached_ms* were handled before the clocks were set back by
-        *set_back_ms*, so they must not be caught up on.
+        The occurrences that the calendar jumps over were handled before the clocks were set back,
+        so they must not be caught up on.
         """
-        if set_back_ms <= SET_BACK_MS:
+        if correction.size_ms <= SET_BACK_MS:
             return
         for schedule in self:
-            if reached_ms - set_back_ms - SET_BACK_MS <= schedule.after_ms < reached_ms:
-                self.begin_anew(schedule, reached_ms)
+            if correction.since_ms - SET_BACK_MS <= schedule.after_ms < correction.reached_ms:
+                self.begin_anew(schedule, correction.reached_ms)
 
     def timer_of(self, schedule: Schedule) -> int | None:
         """Compute the value that `schedule.timer` should have."""

@@ -35,6 +35,31 @@ def test_the_time_that_the_clocks_jump_over_again_is_not_caught_up_on(planner, c
     assert planner.counts() == (2, 0, 0)
 
 
+@pytest.mark.parametrize("catch_up", CatchUp)
+def test_a_correction_in_two_steps_is_not_caught_up_on(planner, catch_up):
+    planner.put(overlap=Overlap.ALLOW, catch_up=catch_up)
+    planner.pass_time(MINUTE_MS)
+
+    for offset_ms in (-DAY_MS, -60 * MINUTE_MS, 0):
+        planner.do(SetCalendar(offset_ms))
+        planner.pass_time(4_000)
+    planner.pass_time(MINUTE_MS - 3 * 4_000)
+
+    assert planner.minutes() == [24 * 60 + 1, 24 * 60 + 2]
+    assert planner.counts() == (2, 0, 0)
+
+
+def test_a_small_step_forward_skips_nothing_after_the_clocks_were_set_back_for_good(planner):
+    planner.put(overlap=Overlap.ALLOW)
+    planner.do(SetCalendar(-DAY_MS))
+    planner.pass_time(MINUTE_MS - 100)
+
+    planner.do(SetCalendar(-DAY_MS + 200))
+    planner.pass_time(0)
+
+    assert planner.minutes() == [1]
+
+
 def test_a_schedule_that_was_not_restarted_keeps_its_overdue_time(planner):
     planner.put(catch_up=CatchUp.LATEST, every_ms=30 * MINUTE_MS)
     planner.leave_alone(40 * MINUTE_MS)
