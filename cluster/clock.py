@@ -238,9 +238,14 @@ class MajorityClock:
                 abs(by_ms) / 1000,
             )
         self._offset_ms = self._calendar_offset_ms() + by_ms
-        is_unmeasured = not self.stopwatch.is_complete or self.stopwatch.slept_ms >= JUMP_MS
-        hides_outage = by_ms < 0 and is_unmeasured and self._machine.version >= SET_BACKS_FROM
+        hides_outage = self._machine.version >= SET_BACKS_FROM and self._may_hide_outage(by_ms)
         return SetCalendar(self._offset_ms, hides_outage)
+
+    def _may_hide_outage(self, by_ms: int) -> bool:
+        """Whether time has passed unmeasured, and the clocks that moved *by_ms* are behind."""
+        if by_ms < 0:
+            return not self.stopwatch.is_complete or self.stopwatch.slept_ms >= JUMP_MS
+        return not self.stopwatch.is_complete and any(self._set_backs())
 
     def _calendar_offset_ms(self) -> int:
         return self._machine.calendar_offset_ms if self._offset_ms is None else self._offset_ms

@@ -69,6 +69,8 @@ def _update_set_backs(state: State, command: SetCalendar) -> list[Correction]:
     known = set_backs(state)
     if command.offset_ms < before_ms:
         known.append(SetBack(before_ms, date_ms(state, state.now.wall_ms), command.hides_outage))
+    elif command.hides_outage:  # The clocks were corrected only in part during an outage.
+        known = [each._replace(hides_outage=True) for each in known]
     kept, undone = [], []
     for each in known:
         if each.offset_ms - command.offset_ms >= SET_BACK_MS_MIN:

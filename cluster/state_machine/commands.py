@@ -96,7 +96,7 @@ class SetCalendar(Command[Noted]):
 
     op: ClassVar[str] = "set_calendar"
     offset_ms: int
-    # Whether the clocks were set back while time passed that no node has measured.
+    # Whether the clocks were set back, or corrected only in part, while unmeasured time passed.
     hides_outage: bool = field(default=False, metadata={"since": 4})
 
 

@@ -113,6 +113,13 @@ def test_a_set_back_is_remembered_until_it_is_undone(remembering):
     assert remembering.machine.set_backs == []
 
 
+def test_a_partial_correction_during_an_outage_may_hide_the_outage(remembering):
+    remembering.do(SetCalendar(-48 * HOUR_MS))
+    remembering.do(SetCalendar(-HOUR_MS, hides_outage=True))
+
+    assert remembering.machine.set_backs == [SetBack(0, remembering.wall_ms, True)]
+
+
 def test_only_the_newest_set_backs_are_remembered(remembering):
     for hours in range(1, SET_BACKS_MAX + 2):
         remembering.do(SetCalendar(-hours * HOUR_MS))
