@@ -387,6 +387,22 @@ PROFILES: dict[str, WorkloadProfile] = {
             "payload_bytes": (16,),
         },
     ),
+    "stepped-clocks": WorkloadProfile(
+        "all clocks are far behind, and are corrected in two steps",
+        (clocks.correct_in_steps,),
+        (4.0, 6.0),
+        {
+            "nodes": (1, 3),
+            "seconds": (20.0,),
+            "submitters": (1,),
+            "workers": (1,),
+            "readers": (0,),
+            "schedulers": (1,),
+            "burst": (1,),
+            "payload_bytes": (16,),
+        },
+        is_drawn=False,
+    ),
     "slow-leader": WorkloadProfile(
         "the leader's disk is slow, or all disks are",
         (generators.slow_leader,),

@@ -79,6 +79,8 @@ UNSEEN = {
     "copy-displaces": _SLOW,
     "corrections-are-time": _UNTIMED,
     "hidden-outages-lost": _UNTIMED,
+    "partial-corrections-caught-up": _UNSCHEDULED,
+    "partial-corrections-hide-outages": _UNTIMED,
     "set-backs-forgotten": _UNTIMED,
     "sleep-not-counted": _UNTIMED,
     "time-not-handed-over": _UNTIMED,

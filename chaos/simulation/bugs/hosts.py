@@ -21,6 +21,7 @@ from quorate.cluster.transport.wire import Greeting
 
 PROFILE = "wrong-clocks"
 _CORRECTED = "corrected-clocks"
+_IN_STEPS = "stepped-clocks"
 
 
 @planted(
@@ -99,6 +100,34 @@ def _set_backs_forgotten(stack: ExitStack) -> None:
 )
 def _hidden_outages_lost(stack: ExitStack) -> None:
     replace(stack, MajorityClock, "_hidden_outage_ms", constant(0))
+
+
+@planted(
+    "partial-corrections-hide-outages",
+    removes="an outage during which the clocks are corrected in part counts once they are right",
+    profile=_IN_STEPS,
+)
+def _partial_corrections_hide_outages(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        return lambda self, by_ms: by_ms < 0 and original(self, by_ms)
+
+    replace(stack, MajorityClock, "_may_hide_outage", make)
+
+
+@planted(
+    "partial-corrections-caught-up",
+    removes="schedules do not catch up on a jump that corrects the clocks only in part",
+    profile=_IN_STEPS,
+)
+def _partial_corrections_caught_up(stack: ExitStack) -> None:
+    def make(original: Any) -> Any:
+        def update(state: Any, command: Any) -> Any:
+            undone = original(state, command)
+            return [] if state.set_backs else undone
+
+        return update
+
+    replace(stack, calendar, "_update_set_backs", make)
 
 
 @planted("sleep-not-counted", removes="delays run on while the hosts sleep", profile=_CORRECTED)

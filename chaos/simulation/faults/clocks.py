@@ -9,6 +9,7 @@ from quorate.chaos.simulation.hosts.clock import Dice
 
 BEHIND_MS = (-3.6e6, -172.8e6)  # An hour, or two days.
 SLEEP_MS = 120e3
+STEPS_BEGIN_BY = 10.0  # Lost time shows only if the clocks are right again before the run ends.
 
 
 def set_back(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
@@ -33,6 +34,19 @@ def correct_while_down(at: float, names: list[str], roll: Dice) -> Iterator[Faul
     """All clocks are set back, and are right again after an outage."""
     yield Fault(at, "skew_all", (roll.choice(BEHIND_MS),))
     yield from _outage(at + roll.uniform(1.0, 3.0), names, error_ms=0.0)
+
+
+def correct_in_steps(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:
+    """All clocks are two days behind, then one hour, maybe after an outage, and then right."""
+    if at > STEPS_BEGIN_BY:
+        return
+    yield Fault(at, "skew_all", (min(BEHIND_MS),))
+    at += roll.uniform(1.0, 3.0)
+    if roll.random() < 0.5:
+        yield from _outage(at, names, error_ms=max(BEHIND_MS))
+    else:
+        yield Fault(at, "skew_all", (max(BEHIND_MS),))
+    yield from _correct(at + roll.uniform(2.0, 4.0), names, roll)
 
 
 def sleep(at: float, names: list[str], roll: Dice) -> Iterator[Fault]:  # noqa: ARG001 - a generator

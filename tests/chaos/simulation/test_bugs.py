@@ -26,6 +26,8 @@ PROFILED = (
     "owners-lost-in-snapshots",
     "owners-overruled",
     "parcels-of-another-term",
+    "partial-corrections-caught-up",
+    "partial-corrections-hide-outages",
     "past-dates-are-delays",
     "read-back-is-durable",
     "read-without-a-round",
