@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.events import Event
 EVERYONE = "all processes"  # `Fault.target` of a fault that hits every node and worker.
 # The counters in `Fault.bites` of the faults that restart a process.
 ENDED, REPLACED = "processes ended", "processes replaced"
+STOPPED = "processes stopped"  # The counter of a fault that freezes a process.
 
 
 class Entry(NamedTuple):

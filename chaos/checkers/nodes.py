@@ -9,7 +9,15 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Entry, Evidence, Sight
+from quorate.chaos.checkers.evidence import (
+    ENDED,
+    EVERYONE,
+    REPLACED,
+    STOPPED,
+    Entry,
+    Evidence,
+    Sight,
+)
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 
 # A node shows a new term at once, but the term may take this long to reach the node's disk.
@@ -82,9 +90,20 @@ def _stays_stored(evidence: Evidence, before: Sight, after: Sight) -> bool:
         fault.target in (after.node, EVERYONE)
         and (ENDED in fault.bites or REPLACED in fault.bites)
         and fault.injected <= after.at
-        and fault.injected - STORE_SECONDS < before.at <= fault.healed
+        and before.at <= fault.healed
+        and _running_seconds(evidence, before, fault.injected) < STORE_SECONDS
         for fault in evidence.faults
     )
+
+
+def _running_seconds(evidence: Evidence, since: Sight, until: float) -> float:
+    """How long the node ran between an observation and *until*. A frozen node stores nothing."""
+    frozen = sum(
+        max(0.0, min(fault.healed, until) - max(fault.injected, since.at))
+        for fault in evidence.faults
+        if fault.target == since.node and STOPPED in fault.bites
+    )
+    return until - since.at - frozen
 
 
 def _has_begun_anew(evidence: Evidence, before: Sight, after: Sight) -> bool:

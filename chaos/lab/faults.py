@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Fault
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault
 from quorate.chaos.lab.cluster import TestCluster
 from quorate.chaos.lab.recording_client import RecordingClient
 from quorate.chaos.lab.tcp_proxy import Direction, Relay
@@ -136,7 +136,7 @@ class FaultInjector(TestCluster):
 
         injecting = self.target.freeze(name)
         async with self._fault(
-            called, name, injecting, count_effect, undo, counted="processes stopped", said="SIGSTOP"
+            called, name, injecting, count_effect, undo, counted=STOPPED, said="SIGSTOP"
         ):
             yield
 

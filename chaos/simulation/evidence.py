@@ -57,7 +57,7 @@ def evidence_of(
         events=events,
         logs={name: [log[index] for index in sorted(log)] for name, log in observer.logs.items()},
         sights=observer.sights,
-        faults=observer.restarts,
+        faults=observer.faults,
         begun_anew=observer.begun_anew,
         final=_final(cluster, rows, _purged(attempts, events)),
         is_drained=False,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from quorate.chaos.checkers.evidence import ENDED, Entry, Fault, Sight
+from quorate.chaos.checkers.evidence import ENDED, STOPPED, Entry, Fault, Sight
 from quorate.chaos.checkers.nodes import STORE_SECONDS
 from quorate.chaos.simulation.hosts.clock import World
 
@@ -22,7 +22,7 @@ class Observer:
     def __init__(self, world: World) -> None:
         self.sights: list[Sight] = []
         self.logs: dict[str, dict[int, Entry]] = defaultdict(dict)  # The applied entries.
-        self.restarts: list[Fault] = []
+        self.faults: list[Fault] = []  # Restarts and pauses.
         self.begun_anew: list[tuple[str, float]] = []  # See `Evidence`.
         self._world = world
         self._ended: dict[str, float] = {}
@@ -48,6 +48,11 @@ class Observer:
         self.logs[node.name][entry.index] = entry
         self.look(node, entry.index, state_hash)
 
+    def paused(self, node: SimulatedNode, seconds: float) -> None:
+        """The process of *node* is frozen from now on."""
+        now = self._world.now
+        self.faults.append(Fault("pause", node.name, now, now + seconds, {STOPPED: 1}))
+
     def ended(self, node: SimulatedNode) -> None:
         """The process of *node* has ended, or has failed and will store nothing more."""
         self._ended.setdefault(node.name, self._world.now)
@@ -56,7 +61,7 @@ class Observer:
         """The replica of *node* has started."""
         name, now = node.name, self._world.now
         if name in self._ended:
-            self.restarts.append(Fault("restart", name, self._ended.pop(name), now, {ENDED: 1}))
+            self.faults.append(Fault("restart", name, self._ended.pop(name), now, {ENDED: 1}))
         if self._disks.get(name, 0) != node.host.disk.replacements:
             self._disks[name] = node.host.disk.replacements
             self.begun_anew.append((name, now))

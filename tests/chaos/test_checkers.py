@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.chaos.checkers import CHECKERS, Evidence, check
-from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, Fault, Sight
+from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
 from quorate.cluster.state_machine.scheduling.commands import Leave
@@ -328,6 +328,18 @@ def test_a_killed_node_may_forget_only_a_term_that_it_had_no_time_to_store(
     faults = [Fault("fault", target, killed_at, 25.0, {bite: 1})]
 
     assert KNOWN["raft"].check(Evidence(sights=sights, faults=faults)).status is status
+
+
+@pytest.mark.parametrize(
+    ("target", "frozen_at", "status"),
+    [("node1", 10.1, Status.HELD), ("node1", 12.1, Status.BROKEN), ("node2", 10.1, Status.BROKEN)],
+)
+def test_a_frozen_node_has_no_time_to_store_its_term(target, frozen_at, status) -> None:
+    faults = [Fault("frozen", target, frozen_at, 15.0, {STOPPED: 1}), _kill(15.0)]
+
+    evidence = Evidence(sights=_terms((10.0, 5), (16.0, 4)), faults=faults)
+
+    assert KNOWN["raft"].check(evidence).status is status
 
 
 def test_the_only_member_may_lead_a_term_that_it_had_no_time_to_store() -> None:

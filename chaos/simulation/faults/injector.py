@@ -68,6 +68,7 @@ def pause(cluster: Cluster, name: Argument, seconds: Argument) -> None:
     node = cluster.named(str(name))
     if node.process is not None:
         node.process.pause()
+        cluster.judge.observer.paused(node, float(seconds))
         cluster.world.after(float(seconds), node.process.resume)
         cluster.judge.calm.disturb(node.name, until=cluster.world.now + float(seconds))
 
