@@ -38,11 +38,14 @@ STATE_MACHINE = (
     "records.ready_tasks", "records.shares", "records.sizes", "records.sub_queues",
     "records.task_filter", "records.task_index", "records.tasks", "records.type_options",
     "records.unique_tasks", "records.worker_groups", "records.workers",
+    "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.scheduler", "scheduling.workers",
-    "tasks.backoff", "tasks.cancel_and_retry", "tasks.deadlines", "tasks.duplicates",
+    "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies",
+    "tasks.duplicates", "tasks.retries", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
     "tasks.suspects", "tasks.transitions",
+    "workflows.adding", "workflows.children", "workflows.endings", "workflows.runs",
 )  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.

@@ -22,7 +22,8 @@ FUNCTION_LINES_MAX = 50
 NEW_FEATURES = "*"  # All that are not listed. They may not import each other.
 LAYERS = {
     "values": (
-        "sharded_dict", "sorted_records", "queue_patterns", "payloads", "model", "new_task",
+        "sharded_dict", "sorted_records", "queue_patterns", "payloads", "step_values", "model",
+        "new_task",
         "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
     ),
     "records": ("records",),

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.tasks.submission_parts import (
     TYPE_OPTIONS,
     UNIQUE_TASKS,
 )
+from quorate.cluster.state_machine.workflows.part import WORKFLOWS
 
 PARTS = Parts(
     QUEUES,
@@ -39,4 +40,5 @@ PARTS = Parts(
     OWNERS,
     PAUSES,
     OUTPUT,
+    WORKFLOWS,
 )

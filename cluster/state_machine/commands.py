@@ -49,6 +49,10 @@ class Refusal(StrEnum):
     # Other modules own the limit, queue or schedule, and have declared other settings.
     OWNED_BY_OTHERS = "owned_by_others"
     LIMITS_FULL = "limits_full"  # Too many concurrency and rate limits are defined.
+    TASK_ENDED = "task_ended"  # The task takes no more signals.
+    STEPS_FULL = "steps_full"  # The task has too many steps for another signal.
+    STEP_UNKNOWN = "step_unknown"
+    DEPENDENCY_UNKNOWN = "dependency_unknown"
 
 
 class Refused(NamedTuple):
@@ -59,6 +63,12 @@ class Refused(NamedTuple):
     # Only for the refusals of versions 1 to 3, whose hash covers the message as it was released:
     # the name of that message in `hashing.py`, and the values in it.
     cause: tuple[Any, ...] = ()
+
+
+def too_early(version: int, what: str, since: int) -> Refused:
+    """The refusal of something that the state machine *version* in use does not have."""
+    detail = f"the cluster uses version {version} of its rules; {what} needs version {since}"
+    return Refused(Refusal.UPGRADE_PENDING, detail)
 
 
 @dataclass(frozen=True, slots=True)

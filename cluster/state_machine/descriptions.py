@@ -22,14 +22,16 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     spec = values.pop("spec")._asdict()
     del spec["left_out"]  # This field is a bit mask, which people cannot read.
     del spec["submitted"]  # It only serves to recognize a repeated submission.
-    for name in ("limits", "holds_key"):
+    for name in ("limits", "holds_key", "is_child", "has_steps"):
         if not spec[name]:
             del spec[name]
-    extras = values.pop("extras") or NO_EXTRAS
+    extras = (values.pop("extras") or NO_EXTRAS)._asdict()
+    extras["depends_on"] = f"{len(extras['depends_on'])} tasks" if extras["depends_on"] else None
+    extras["runs_anyway"] = extras["runs_anyway"] or None
     idempotency = values.pop("idempotency")
     if idempotency is not None:
         values["idempotency_key"] = idempotency.key
-    return summarized({**values, **spec, **extras._asdict()})
+    return summarized({**values, **spec, **extras})
 
 
 def summarized(values: dict[str, Any]) -> dict[str, Any]:

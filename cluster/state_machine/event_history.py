@@ -107,9 +107,9 @@ Packed = tuple[Any, ...]
 PackedEntry = tuple[int, int, int, str, str | None, int | None, int | None, str | None]
 
 EMPTY: Packed = (0,)
-# These events are not added to timelines. Progress and output do not change the task's status, and
-# a removed task no longer has a timeline.
-LEAVE_NO_ENTRY: Final = ("progress", "output", "removed")
+# These events are not added to timelines. Progress, output and steps do not change the task's
+# status, and a removed task no longer has a timeline.
+LEAVE_NO_ENTRY: Final = ("progress", "output", "step", "removed")
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.
 FIELDS: Final = 8
@@ -123,7 +123,9 @@ _STATUS_AFTER: Mapping[str, TaskStatus] = MappingProxyType(
         "released": TaskStatus.PENDING,
         "retrying": TaskStatus.RETRYING,
         "snoozed": TaskStatus.RETRYING,
-        "cancel_requested": TaskStatus.PROCESSING,
+        "blocked": TaskStatus.BLOCKED,
+        "restarted": TaskStatus.PENDING,
+        "scheduled": TaskStatus.SCHEDULED,
         "completed": TaskStatus.COMPLETED,
         "failed": TaskStatus.FAILED,
         "cancelled": TaskStatus.CANCELLED,
@@ -169,9 +171,12 @@ def loaded(timeline: Packed, one: Callable[[Any], Any]) -> Packed:
 
 def entries(timeline: Packed) -> Iterator[Entry]:
     """The entries, oldest first."""
+    status = TaskStatus.PROCESSING
     for at in range(1, len(timeline), FIELDS):
         index, term, time_ms, kind, *run = timeline[at : at + FIELDS]
-        yield Entry(index, term, time_ms, kind, _STATUS_AFTER[kind], *run)
+        if kind != "cancel_requested":
+            status = _STATUS_AFTER[kind]
+        yield Entry(index, term, time_ms, kind, status, *run)
 
 
 def newest(timeline: Packed) -> tuple[str, str | None]:

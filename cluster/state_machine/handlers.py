@@ -20,11 +20,16 @@ import quorate.cluster.state_machine.scheduling.queries
 import quorate.cluster.state_machine.scheduling.workers
 import quorate.cluster.state_machine.searches.failures
 import quorate.cluster.state_machine.searches.queries
-import quorate.cluster.state_machine.tasks.cancel_and_retry
+import quorate.cluster.state_machine.tasks.cancellation
 import quorate.cluster.state_machine.tasks.outcomes
 import quorate.cluster.state_machine.tasks.queries
+import quorate.cluster.state_machine.tasks.retries
 import quorate.cluster.state_machine.tasks.submissions
 import quorate.cluster.state_machine.versions
+import quorate.cluster.state_machine.workflows.adding
+import quorate.cluster.state_machine.workflows.queries
+import quorate.cluster.state_machine.workflows.runs
+import quorate.cluster.state_machine.workflows.signals
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import REGISTRY

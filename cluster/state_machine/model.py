@@ -11,6 +11,8 @@ from enum import StrEnum
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from quorate.cluster.state_machine.step_values import StepPage
+
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
 # of a worker's tasks.
 SLOTS_MAX: Final = 1_000
@@ -47,10 +49,11 @@ PENDING: Final = TaskStatus.PENDING
 PROCESSING: Final = TaskStatus.PROCESSING
 RETRYING: Final = TaskStatus.RETRYING
 SCHEDULED: Final = TaskStatus.SCHEDULED
+BLOCKED: Final = TaskStatus.BLOCKED
 COMPLETED: Final = TaskStatus.COMPLETED
 FAILED: Final = TaskStatus.FAILED
 FINAL: Final = frozenset({COMPLETED, FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED})
-WAITING: Final = (SCHEDULED, TaskStatus.BLOCKED, PENDING, RETRYING)  # Neither running nor ended.
+WAITING: Final = (SCHEDULED, BLOCKED, PENDING, RETRYING)  # Neither running nor ended.
 
 # How many bits of a `due_key` hold the task number. This is enough for 10^12 tasks.
 _NUMBER_BITS: Final = 40
@@ -140,3 +143,5 @@ class Lease(NamedTuple):
     max_attempts: int = 1
     tenant: str | None = None
     key: str | None = None
+    steps: StepPage | None = None
+    depends_on: tuple[str, ...] = ()

@@ -45,6 +45,14 @@ class Policy(NamedTuple):
 _PLAIN = Policy()
 
 
+class Notify(NamedTuple):
+    """The task that the cluster submits when another task ends."""
+
+    type: str
+    on: tuple[str, ...] = ("completed", "failed", "cancelled", "expired")
+    queue: str | None = None  # Set if the submitter may use only some queues. None: the type's.
+
+
 class TaskSpec(NamedTuple):
     """The fields that many tasks have in common, such as type, queue and priority.
 
@@ -76,14 +84,19 @@ class TaskSpec(NamedTuple):
     # If true, a failed task keeps its ordering key locked. The later tasks with that key then wait
     # until the failed task is retried or removed.
     holds_key: bool = False
+    # Only the state machine sets these two.
+    is_child: bool = False
+    has_steps: bool = False  # Whether a worker has added a step, or suspended or restarted a run.
+    notify: Notify | None = None
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:
         """Build a `TaskSpec` from unpacked *values*, in which the policy is a plain tuple."""
-        given: tuple[Any, ...] = cls(*values)
-        spec: TaskSpec = _new(
-            cls, (*given[:POLICY], _policy_of(given[POLICY]), *given[POLICY + 1 :])
-        )
+        given: list[Any] = list(cls(*values))
+        given[POLICY] = _policy_of(given[POLICY])
+        if given[_NOTIFY] is not None:
+            given[_NOTIFY] = Notify(*given[_NOTIFY])
+        spec: TaskSpec = _new(cls, given)
         return spec
 
 
@@ -95,6 +108,8 @@ def _policy_of(values: tuple[Any, ...]) -> Policy:
 
 
 POLICY: Final = TaskSpec._fields.index("policy")
+_NOTIFY: Final = TaskSpec._fields.index("notify")
+_HAS_STEPS: Final = TaskSpec._fields.index("has_steps")
 _SPEC_FIELDS: Final[int] = 7  # The number of leading `TaskSpec` fields that every release can read.
 SPEC_FIELDS_V3: Final[int] = 15  # The number of those that state machine version 3 has.
 _BLANK_SPEC: Final = TaskSpec("", "")
@@ -118,9 +133,17 @@ def values_of_spec(spec: TaskSpec) -> tuple[Any, ...]:
     return without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)
 
 
+def with_steps(spec: TaskSpec) -> TaskSpec:
+    """*spec* with `has_steps` set."""
+    values: list[Any] = list(spec)
+    values[_HAS_STEPS] = True
+    changed: TaskSpec = _new(TaskSpec, values)
+    return changed
+
+
 def replaceable_values(spec: TaskSpec) -> tuple[Any, ...]:
     """The values that the default options of a task type may replace."""
-    newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[SPEC_FIELDS_V3:]
+    newer = without_defaults(spec, _BLANK_SPEC, keep=SPEC_FIELDS_V3)[_NOTIFY:]
     return spec.queue, spec.priority, spec.policy, spec.requires, spec.limits, *newer
 
 
@@ -153,11 +176,14 @@ class TypeOptions(NamedTuple):
     requires: tuple[str, ...] | None = None
     meta: tuple[tuple[str, str], ...] | None = None
     limits: tuple[tuple[str, int], ...] | None = None
+    notify: Notify | None = None
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> TypeOptions:
         """Build the options from unpacked *values*."""
         options = cls(*values)
+        if options.notify is not None:
+            options = options._replace(notify=Notify(*options.notify))
         if options.backoff is None:
             return options
         return options._replace(backoff=Backoff(*options.backoff))
@@ -208,6 +234,11 @@ class Extras(NamedTuple):
     key: str | None = None
     unique: Unique | None = None
     origin: str | None = None  # The id of the task whose handler submitted this task.
+    # Only the state machine sets these two: the id of a child's parent, and the name of its step.
+    parent: str | None = None
+    step: str | None = None
+    depends_on: tuple[str, ...] = ()
+    runs_anyway: bool = False  # Whether the task runs even if a dependency does not complete.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
@@ -222,6 +253,8 @@ class Extras(NamedTuple):
 
 NO_EXTRAS = Extras()
 _UNIQUE: Final = Extras._fields.index("unique")
+_TRACEPARENT: Final = Extras._fields.index("traceparent")
+_PARENT: Final = Extras._fields.index("parent")
 _EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that every release can read.
 EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
 # A repeated submission may have another origin, but must be equal in all fields after it.
@@ -236,6 +269,16 @@ def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
     if extras[_EXTRAS_FIELDS:] == _LATER_EXTRAS:
         return extras[:_EXTRAS_FIELDS]
     return without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)
+
+
+def as_child(extras: Extras, parent: str, step: str, traceparent: str | None) -> Extras:
+    """*extras* for the child of a step. It continues its parent's trace unless it has its own."""
+    values: list[Any] = list(extras)
+    values[_TRACEPARENT] = extras.traceparent or traceparent
+    values[_UNIQUE] = None
+    values[_PARENT], values[_PARENT + 1] = parent, step
+    child: Extras = _new(Extras, values)
+    return child
 
 
 class Idempotency(NamedTuple):
@@ -284,13 +327,27 @@ class NewTask(NamedTuple):
         holds_key: bool = False,
         unique: Unique | None = None,
         origin: str | None = None,
+        depends_on: tuple[str, ...] = (),
+        runs_anyway: bool = False,
+        notify: Notify | None = None,
     ) -> NewTask:
         """Build a task from individual options."""
         spec = TaskSpec(
             type, content_type, queue, priority, policy, requires, namespace, left_out, argument
         )
-        if tenant is not None or limits or holds_key:
-            spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key)
-        given = Extras(meta, traceparent, submitted_by, key, unique, origin)
+        if tenant is not None or limits or holds_key or notify:
+            spec = spec._replace(tenant=tenant, limits=limits, holds_key=holds_key, notify=notify)
+        given = Extras(
+            meta,
+            traceparent,
+            submitted_by,
+            key,
+            unique,
+            origin,
+            None,
+            None,
+            depends_on,
+            runs_anyway,
+        )
         extras = None if given == NO_EXTRAS else given
         return cls(id, payload, spec, delay_ms, run_at_ms, extras, idempotency)

@@ -65,6 +65,8 @@ class Part:
     task_opened: Callable[[State, Task], None] | None = None
     # A task has ended in any way, or was removed before its end.
     task_ended: Callable[[State, Task], None] | None = None
+    # A task that has steps is being removed. `task_ended` was called before.
+    steps_removed: Callable[[State, Task], None] | None = None
     # A run has timed out but may go on (1), or has stopped after that (-1): see `overruns.py`.
     overrun_changed: Callable[[State, SharedSpec, int], None] | None = None
     # Whether the retry of a task must wait until its run that has timed out has stopped.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from functools import lru_cache
-from typing import NamedTuple, overload
+from typing import Any, NamedTuple, overload
 
 import msgpack
 
@@ -41,6 +41,22 @@ def read(payload: bytes | None) -> bytes | None: ...
 def read(payload: bytes | None) -> bytes | None:
     """The bytes for a record that leaves the state machine, such as a lease or a view."""
     return payload
+
+
+def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
+    """The payload of an object, and its content type."""
+    return json.dumps(members, ensure_ascii=False, separators=(",", ":")).encode(), JSON
+
+
+def nested(
+    members: dict[str, Any], name: str, payload: bytes | None, content_type: str | None
+) -> tuple[bytes, str]:
+    """Like `of_members`, with a last member whose value is *payload*. That is not decoded."""
+    if payload is None or content_type == JSON:
+        outer, _ = of_members({**members, name: None})
+        return outer.removesuffix(b"null}") + (payload or b"null") + b"}", JSON
+    value = payload if content_type == MSGPACK else msgpack.packb(payload)
+    return msgpack.packb({**members, name: None})[:-1] + value, MSGPACK
 
 
 def contains(payload: bytes, content_type: str | None, text: str) -> bool:

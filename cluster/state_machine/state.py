@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroups
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workflows import Workflows
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 R = TypeVar("R")
@@ -77,6 +78,7 @@ class State:
         "type_options",
         "unique_tasks",
         "units_left",
+        "workflows",
     )
 
     def __init__(self, parts: Parts, *, lease_ms: int, heartbeat_ms: int) -> None:
@@ -125,6 +127,7 @@ class State:
         self.keys = Keys()
         self.type_options = OptionsByType()
         self.unique_tasks = UniqueTasks()
+        self.workflows = Workflows()
 
     def of(self, records: type[R]) -> R:
         """The records of the part that has declared this class."""

@@ -58,6 +58,8 @@ Version 4:
 - A task can name the task whose handler submitted it (`Extras.origin`).
 - A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`), and can
   pause one of the task's limits until then (`flow_control/pauses.py`).
+- Tasks can have steps, children, dependencies and a notification (`tasks/steps.py`, `workflows/`),
+  and can be cancelled by force (`tasks/cancellation.py`).
 """
 
 from __future__ import annotations

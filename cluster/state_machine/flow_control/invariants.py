@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import FAILED, PENDING, PROCESSING, SCHEDULED
+from quorate.cluster.state_machine.model import BLOCKED, FAILED, PENDING, PROCESSING, SCHEDULED
 from quorate.cluster.state_machine.records.limit_registry import by_timer
 from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.queues import Queue
@@ -34,6 +34,8 @@ def check(state: State) -> Iterator[str]:
 
 def _takes_part(task: Task) -> bool:
     """Whether a task holds the lock on its ordering key, or waits for that lock."""
+    if task.status is BLOCKED:
+        return task.has_key
     is_held = task.status is FAILED and task.has_key and task.spec.holds_key
     return is_held or not (task.status.is_final or task.status is SCHEDULED)
 

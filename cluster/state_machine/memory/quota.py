@@ -30,16 +30,22 @@ _PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are ev
 _NAMED_PARTS: Final = 4
 
 
-def claim(state: State, tasks: list[NewTask], *, keys: int) -> Refused | None:
+def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> Refused | None:
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
     *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
-    not included. The function `share` accounts for them later.
+    not included. The function `share` accounts for them later. *later* more bytes must be free,
+    but are not reserved.
     """
     need = sizes.KEY_BYTES * keys
     for new in tasks:
         need += sizes.new_task_bytes(new)
-    return claim_bytes(state, need, what="tasks to come need", cause=("no_memory_for_tasks",))
+    refused = claim_bytes(
+        state, need + later, what="tasks to come need", cause=("no_memory_for_tasks",)
+    )
+    if refused is None:
+        state.bytes_used -= later
+    return refused
 
 
 def claim_bytes(state: State, need: int, *, what: str, cause: tuple[str, ...]) -> Refused | None:
@@ -109,6 +115,21 @@ def left_for_output(state: State) -> int:
     return _left(state, _PARTS_KEPT)
 
 
+def refuse_steps(state: State, need: int, what: str) -> Refused | None:
+    """A refusal unless *need* bytes are left for steps and children. Nothing is reserved.
+
+    They may use more than submissions, so that started work can end when the cluster is full.
+    """
+    left = max(0, _left(state, _PARTS_KEPT))
+    if need <= left:
+        return None
+    return Refused(
+        Refusal.CLUSTER_FULL,
+        f"{what} {need:,} bytes, and {left:,} are left of the {state.memory_bytes_max:,} that "
+        "all tasks may take (memory_bytes_max): try again when some have ended",
+    )
+
+
 def _left(state: State, parts_unended: int) -> int:
     most = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
@@ -144,10 +165,7 @@ def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:
     If these are the first tasks to use this record or the current `EntryStamp`, add the size of
     that record to `bytes_used`.
     """
-    spec = state.specs.find(plain) or state.open_spec(plain)
-    if not spec.tasks:
-        state.bytes_used += sizes.spec_bytes(plain)
-    spec.tasks += count
+    spec = _use_spec(state, plain, count)
     now = state.now
     if not now.tasks:
         state.bytes_used += sizes.STAMP_BYTES
@@ -155,16 +173,33 @@ def share(state: State, plain: TaskSpec, count: int) -> SharedSpec:
     return spec
 
 
+def change_spec(state: State, task: Task, plain: TaskSpec) -> None:
+    """Give a running task another spec with the same queue, type and limits."""
+    _leave_spec(state, task.spec)
+    task.spec = _use_spec(state, plain, 1)
+
+
+def _use_spec(state: State, plain: TaskSpec, count: int) -> SharedSpec:
+    spec = state.specs.find(plain) or state.open_spec(plain)
+    if not spec.tasks:
+        state.bytes_used += sizes.spec_bytes(plain)
+    spec.tasks += count
+    return spec
+
+
+def _leave_spec(state: State, spec: SharedSpec) -> None:
+    spec.tasks -= 1
+    if not spec.tasks:
+        state.specs.remove(spec)
+        state.bytes_used -= sizes.spec_bytes(spec.plain)
+
+
 def count_out(state: State, task: Task) -> None:
     """Subtract a removed task from `bytes_used`, with any shared records that only it used."""
     size = sizes.task_bytes(task)
     if task.status.is_final:
         state.bytes_ended -= size
-    spec = task.spec
-    spec.tasks -= 1
-    if not spec.tasks:
-        state.specs.remove(spec)
-        size += sizes.spec_bytes(spec.plain)
+    _leave_spec(state, task.spec)
     task.created.tasks -= 1
     if not task.created.tasks:
         size += sizes.STAMP_BYTES
@@ -173,7 +208,9 @@ def count_out(state: State, task: Task) -> None:
 
 def bytes_ended(state: State) -> int:
     """The expected value of `state.bytes_ended`, from a full scan."""
-    return sum([sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final])
+    tasks = [sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final]
+    shared = state.workflows.shared.values()
+    return sum(tasks) + sum([sizes.shared_bytes(each) for each in shared if not each.unfinished])
 
 
 def bytes_used(state: State) -> int:

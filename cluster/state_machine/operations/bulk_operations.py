@@ -1,7 +1,8 @@
 """Operations: requests that process a few tasks per log entry until all are done.
 
 An operation affects the tasks that existed when it was requested, and examines each one once. A
-purge removes the tasks that are waiting when it reaches them. It does not remove running tasks.
+purge removes the tasks that are waiting when it reaches them. It leaves running tasks and tasks
+with steps alone.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from quorate.cluster.state_machine.scope import (
     of_queue,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, transitions
+from quorate.cluster.state_machine.tasks import retries, transitions
 
 FILTERS_FROM = 3  # The first state machine version with actions on tasks that match a filter.
 # One step of an operation may skip this many tasks. Skipping a task is cheaper than changing it.
@@ -52,7 +53,7 @@ def purge_queue(state: State, command: PurgeQueue) -> Started | Refused:
     runs.
     """
     queue = state.namespace(command.namespace).queues.by_name.get(command.queue)
-    total = 0 if queue is None else sum(queue.by_status[status] for status in WAITING)
+    total = 0 if queue is None else queue.waiting
     return _start(
         state,
         Operation(
@@ -221,7 +222,7 @@ class _Scan(NamedTuple):
 def _waiting(state: State, operation: Operation) -> Iterator[tuple[int, Task | None]]:
     listing = state.namespace(operation.namespace).listing
     for number, task in listing.before(operation.cursor, TaskFilter(queue=operation.queue)):
-        is_meant = task is not None and task.status in WAITING
+        is_meant = task is not None and task.status in WAITING and not task.spec.has_steps
         yield number, task if is_meant else None
 
 
@@ -236,6 +237,6 @@ def _dead(state: State, operation: Operation) -> Iterator[tuple[int, Task | None
 _SCANS: Mapping[OperationKind, _Scan] = MappingProxyType(
     {
         OperationKind.PURGE: _Scan(_waiting, transitions.delete),
-        OperationKind.RETRY_DEAD: _Scan(_dead, cancel_and_retry.begin_anew),
+        OperationKind.RETRY_DEAD: _Scan(_dead, retries.begin_anew),
     }
 )

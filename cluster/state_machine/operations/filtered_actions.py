@@ -18,8 +18,7 @@ from quorate.cluster.state_machine.operations.records import Operation, Operatio
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, transitions
-from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks import cancellation, retries, transitions
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
@@ -76,24 +75,14 @@ def is_meant(action: Action, task: Task, end: int) -> bool:
     return action.applies(task) and not (task.status.is_final and task.sort_key > end)
 
 
-def _is_cancellable(task: Task) -> bool:
-    if task.status is PROCESSING:
-        return task.run is not None and not task.run.cancel_requested
-    return not task.status.is_final
-
-
-def _cancel(state: State, task: Task) -> None:
-    cancel_and_retry.cancel(state, Cancel(task.id, task.spec.namespace))
-
-
 ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
     {
         OperationKind.RETRY: Action(
-            lambda task: task.status in cancel_and_retry.RETRYABLE,
-            cancel_and_retry.begin_anew,
+            retries.is_retryable,
+            retries.begin_anew,
             is_oldest_first=True,
         ),
-        OperationKind.CANCEL: Action(_is_cancellable, _cancel),
+        OperationKind.CANCEL: Action(cancellation.is_cancellable, cancellation.request),
         OperationKind.DELETE: Action(
             lambda task: task.status is not PROCESSING, transitions.delete
         ),

@@ -45,6 +45,7 @@ class Queue:
         "tenant_limiters",
         "tenant_weights",
         "tenants",
+        "workflows_waiting",
     )
 
     def __init__(self, name: str, shares: QueueShares) -> None:
@@ -70,6 +71,7 @@ class Queue:
         self.is_paused = False  # If true, workers get no tasks from this queue.
         self.by_status: dict[TaskStatus, int] = _NO_TASKS.copy()
         self.size = 0  # Number of tasks.
+        self.workflows_waiting = 0  # How many tasks with steps are neither running nor ended.
         # Pending tasks by priority, in order of arrival. Most tasks are added at the end and
         # removed at the beginning.
         self.pending: dict[int, Ordered[Task]] = {}
@@ -81,8 +83,8 @@ class Queue:
 
     @property
     def waiting(self) -> int:
-        """How many tasks are neither running nor ended."""
-        return sum([self.by_status[status] for status in WAITING])
+        """How many tasks are neither running nor ended, without those that have steps."""
+        return sum([self.by_status[status] for status in WAITING]) - self.workflows_waiting
 
     def removed(self, status: TaskStatus) -> None:
         """Update the counts after a task was removed."""

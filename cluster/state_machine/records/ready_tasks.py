@@ -37,12 +37,13 @@ def _suspects_key(task: Task) -> SuspectsKey:
 class Ready:
     """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
-    __slots__ = ("by_queue", "flow", "partitions", "suspects")
+    __slots__ = ("by_queue", "flow", "partitions", "started", "suspects")
 
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
         self.partitions: dict[PartitionKey, QueuePartition] = {}
         self.by_queue: dict[QueueKey, list[QueuePartition]] = {}
+        self.started = 0  # How many task lists hold started work.
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
 
@@ -130,6 +131,7 @@ class Ready:
 
     def _join(self, head: Head, spec: SharedSpec) -> None:
         """Register a new task list for fair scheduling, and attach it to its tenant's limits."""
+        self.started += spec.is_child or spec.has_steps
         if head.queue.tenants is not None:
             head.share = head.queue.tenants.join(head.tenant, head)
         if spec.has_limiters:
@@ -149,6 +151,7 @@ class Ready:
     def _close(self, spec: SharedSpec, head: Head) -> None:
         """Remove a `SubQueue` or `Lane` that has become empty."""
         spec.head = None
+        self.started -= spec.is_child or spec.has_steps
         partition = self.partitions[spec.partition_key]
         queue = spec.queue_record
         if queue.tenants is not None:

@@ -8,6 +8,7 @@ sorted lists. Measure the constants again after adding a field.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from quorate.cluster.state_machine import event_history, payloads
@@ -21,9 +22,12 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workflows import SharedOutcome
+from quorate.cluster.state_machine.step_values import OPEN
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
 TEXT_BYTES: Final = 56  # Overhead of a string.
@@ -57,6 +61,15 @@ LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
 PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
 STREAM_BYTES: Final = 400  # The record of a task's output or logs, without the values.
+STEPS_BYTES: Final = 480  # The record of a task's steps, with its first table.
+STEP_BYTES: Final = 260
+OUTCOME_BYTES: Final = 80
+SHARED_BYTES: Final = 150  # Additional size of an outcome that several tasks have.
+DEPENDENCY_BYTES: Final = 450  # Additional size of an open dependency: its index.
+WAIT_BYTES: Final = 280
+AWAITED_BYTES: Final = 40  # One name in a `Wait`.
+READER_BYTES: Final = 120
+NAME_BYTES: Final = 120  # One entry in a table of `Steps`, without its text.
 
 # A task with an empty payload and no optional fields.
 _PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES
@@ -147,7 +160,49 @@ def run_bytes(run: Run) -> int:
         size += exceptions_bytes(run.exceptions)
     if run.output is not None or run.logs is not None:
         size += stream_bytes(run.output) + stream_bytes(run.logs)
+    if run.steps is not None:
+        size += run.steps.memory
     return size if run.error is None else size + text_bytes(run.error)
+
+
+def steps_bytes(own: Steps) -> int:
+    """The expected value of `Steps.memory`, from a full scan."""
+    return tables_bytes(own) + sum([step_bytes(step) for step in own.by_name.values()])
+
+
+def tables_bytes(own: Steps) -> int:
+    """Size of a task's record of steps, without the steps themselves."""
+    size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
+    size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
+    return size if own.wait is None else size + own.wait.memory
+
+
+def names_bytes(names: Iterable[str] | None) -> int:
+    """Size of a table of `Steps`."""
+    return 0 if names is None else sum([name_bytes(name) for name in names])
+
+
+def name_bytes(name: str) -> int:
+    """Size of one entry in a table of `Steps`."""
+    return NAME_BYTES + text_bytes(name)
+
+
+def step_bytes(step: Step) -> int:
+    """Size of a step, without an outcome that it shares."""
+    size = STEP_BYTES + text_bytes(step.name) + text_bytes(step.task_id)
+    if step.outcome is not None and not step.shared:
+        return size + _outcome_bytes(step.outcome)
+    return size + DEPENDENCY_BYTES if step.status is OPEN and step.is_dependency else size
+
+
+def shared_bytes(shared: SharedOutcome) -> int:
+    """Size of an outcome that several tasks have."""
+    return SHARED_BYTES + _outcome_bytes(shared.outcome)
+
+
+def _outcome_bytes(outcome: StepOutcome) -> int:
+    size = OUTCOME_BYTES + blob_bytes(outcome.result)
+    return size + text_bytes(outcome.error) + blob_bytes(outcome.exception)
 
 
 def stream_bytes(stream: Stream | None) -> int:

@@ -8,13 +8,16 @@ separate list of tasks, called a *lane*, for each tenant.
 A *queue partition* contains the sub-queues that differ only in their type and limits. It sorts them
 by the sort key of their first task. So a worker that accepts all types finds its next task in one
 step, however many types there are.
+
+Children and tasks with steps are *started work*. They have partitions of their own, one for each
+priority, so that they can go before new tasks without counting as older than they are.
 """
 
 from __future__ import annotations
 
 from abc import abstractmethod
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.limit_registry import Limits
@@ -27,7 +30,8 @@ if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 
-PartitionKey = tuple[str, str, tuple[str, ...]]  # Namespace, queue and required tags.
+# Namespace, queue and required tags. For started work, the priority follows.
+PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
 by_order = attrgetter("order")
@@ -180,6 +184,7 @@ class QueuePartition(Waiter):
         "is_paused",
         "key",
         "limited",
+        "started_priority",
         "sub_queues",
         "suspects",
     )
@@ -187,6 +192,7 @@ class QueuePartition(Waiter):
     def __init__(self, key: PartitionKey, *, is_paused: bool) -> None:
         super().__init__()
         self.key = key
+        self.started_priority: int | None = key[3] if key[3:] else None
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
@@ -267,6 +273,28 @@ def next_of(found: list[SubQueue]) -> SubQueue:
     if found[0].queue.shares.weighted:
         return min(by_queue.values(), key=_by_weight)
     return min(by_queue.values(), key=by_sort_key)
+
+
+def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
+    """Give the turn of a new task to started work of the same priority and tenant, if there is any.
+
+    Otherwise a burst of workflows would all begin before the first of them could end.
+    """
+    if chosen.partition.started_priority is not None:
+        return chosen
+    started = [each for each in found if _may_replace(each, chosen)]
+    return min(started, key=by_sort_key, default=chosen)
+
+
+def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
+    one, other = started.next_task(), chosen.next_task()
+    assert one is not None, "a sub-queue that is ready to be served must have a task"
+    assert other is not None, "a sub-queue that is ready to be served must have a task"
+    if started.partition.started_priority != other.spec.priority:
+        return False
+    if started.queue is chosen.queue:  # Tenants of equal rank have the same right to this turn.
+        return started.order - one.sort_key == chosen.order - other.sort_key
+    return not chosen.queue.shares.weighted and one.spec.tenant == other.spec.tenant
 
 
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 
 Pair = tuple[str, str]
 
@@ -40,6 +40,8 @@ class TaskFilter(NamedTuple):
     tenant: str | None = None
     key: str | None = None
     origin: str | None = None  # The task whose handler submitted the task.
+    parent: str | None = None
+    signal: str | None = None  # The name of a signal on which the task is blocked.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -69,7 +71,7 @@ class TaskFilter(NamedTuple):
     @property
     def surcharge(self) -> int:
         """What `select` may cost for each task, beyond the one unit of a simple filter."""
-        return 3 if len(self.meta) > 1 else 0
+        return 3 if len(self.meta) > 1 or self.signal is not None else 0
 
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
         """The tasks that match every field except `text` and `error`, in the same order.
@@ -103,7 +105,15 @@ class TaskFilter(NamedTuple):
             tasks = [
                 task for task in tasks if task.run is not None and task.run.code_version == version
             ]
-        return self._in_time(tasks)
+        return self._in_time(self._in_workflow(tasks))
+
+    def _in_workflow(self, tasks: Sequence[Task]) -> Sequence[Task]:
+        parent, signal = self.parent, self.signal
+        if parent is not None:
+            tasks = [task for task in tasks if (task.extras or NO_EXTRAS).parent == parent]
+        if signal is not None:
+            tasks = [task for task in tasks if task.status is BLOCKED and _awaits(task, signal)]
+        return tasks
 
     def _in_time(self, tasks: Sequence[Task]) -> Sequence[Task]:
         created_from, created_before = self.created_from_ms, self.created_before_ms
@@ -123,6 +133,11 @@ class TaskFilter(NamedTuple):
                 and (finished_before is None or task.run.finished_at_ms < finished_before)
             ]
         return tasks
+
+
+def _awaits(task: Task, signal: str) -> bool:
+    own = steps_of(task)
+    return own is not None and own.wait is not None and own.next_signal(signal) in own.wait.lists
 
 
 def _with_meta(tasks: Sequence[Task], wanted: tuple[Pair, ...]) -> list[Task]:

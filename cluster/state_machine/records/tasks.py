@@ -10,9 +10,18 @@ from typing import TYPE_CHECKING, Any
 
 from mypy_extensions import mypyc_attr
 
-from quorate.cluster.state_machine.model import PENDING, SCHEDULED, RaisedException, TaskStatus
+from quorate.cluster.state_machine.model import (
+    FAILED,
+    PENDING,
+    SCHEDULED,
+    WAITING,
+    RaisedException,
+    TaskStatus,
+)
 from quorate.cluster.state_machine.new_task import Extras, TaskSpec
+from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
+from quorate.cluster.state_machine.records.workers import STEPS_TAG
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
@@ -48,8 +57,10 @@ class SharedSpec:
         "argument",
         "content_type",
         "durations",
+        "has_steps",
         "head",
         "holds_key",
+        "is_child",
         "is_limited",
         "level",
         "limiters",
@@ -58,6 +69,7 @@ class SharedSpec:
         "meta",
         "namespace",
         "namespace_record",
+        "notify",
         "partition_key",
         "plain",
         "policy",
@@ -78,7 +90,10 @@ class SharedSpec:
         self.queue = plain.queue
         self.priority = plain.priority
         self.policy = plain.policy
-        self.requires = plain.requires
+        self.is_child = plain.is_child
+        self.has_steps = plain.has_steps
+        self.notify = plain.notify
+        self.requires = (*plain.requires, STEPS_TAG) if plain.has_steps else plain.requires
         self.namespace = plain.namespace
         self.argument = plain.argument
         self.meta = plain.meta
@@ -90,7 +105,9 @@ class SharedSpec:
         self.namespace_record = namespace
         self.queue_record = queue
         self.level = queue.level(plain.priority)  # The queue's pending tasks of this priority.
-        self.partition_key: PartitionKey = (plain.namespace, plain.queue, plain.requires)
+        self.partition_key: PartitionKey = (plain.namespace, plain.queue, self.requires)
+        if plain.is_child or plain.has_steps:
+            self.partition_key += (plain.priority,)
         self.tasks = 0  # How many tasks share this record.
         # The wait and run times of this task type; None before the first run.
         self.durations: TypeDurations | None = None
@@ -129,6 +146,14 @@ class SharedSpec:
         counts = self.queue_record.by_status
         counts[before] -= 1
         counts[status] += 1
+        if self.has_steps:
+            self.count_workflow(before, -1)
+            self.count_workflow(status, 1)
+
+    def count_workflow(self, status: TaskStatus, sign: int) -> None:
+        """Update `Queue.workflows_waiting` for a task that gets (1) or loses (-1) a status."""
+        if self.has_steps and status in WAITING:
+            self.queue_record.workflows_waiting += sign
 
     def __repr__(self) -> str:
         return repr(self.plain)
@@ -217,6 +242,8 @@ class Run:
     # What the handler has emitted. It is outdated if a newer lease exists: see `output/`.
     output: Stream | None = None
     logs: Stream | None = None
+    stepped_at_ms: int = 0  # The cluster time of the newest step, if the task has a timeout.
+    steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
 
@@ -269,10 +296,10 @@ def blank_run() -> Run:
     run.started_at_ms = run.finished_at_ms = run.retry_at_ms = run.leased_at_ms = None
     run.progress = run.progress_content_type = run.result = run.result_content_type = None
     run.error = run.code_version = run.witness_of = None
-    run.attempts = run.deliveries = run.killed = 0
+    run.attempts = run.deliveries = run.killed = run.stepped_at_ms = 0
     run.losses = run.suspects_max = run.killed_in_company = 0
     run.cancel_requested = run.is_suspect = False
-    run.output = run.logs = None
+    run.output = run.logs = run.steps = None
     run.timeline = (0,)
     run.unstarted_by = run.exceptions = ()
     return run
@@ -281,3 +308,18 @@ def blank_run() -> Run:
 def key_of(task: Task) -> str | None:
     """The ordering key of *task*, if it has one."""
     return None if task.extras is None else task.extras.key
+
+
+def steps_of(task: Task) -> Steps | None:
+    """The steps of *task*, if it has any."""
+    return None if task.run is None else task.run.steps
+
+
+def is_dead_letter(task: Task) -> bool:
+    """Whether *task* has failed and waits for a person. A failed child is its parent's business."""
+    return task.status is FAILED and not task.spec.is_child
+
+
+def ends_cancelled(task: Task, run: Run) -> bool:
+    """Whether a run without a result ends the task. One with steps must first undo its work."""
+    return run.cancel_requested and not task.spec.has_steps

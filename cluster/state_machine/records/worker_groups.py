@@ -15,9 +15,14 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
-from quorate.cluster.state_machine.records.sub_queues import QueuePartition, SubQueue, next_of
+from quorate.cluster.state_machine.records.sub_queues import (
+    QueuePartition,
+    SubQueue,
+    next_of,
+    started_first,
+)
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workers import STEPS_TAG, Worker
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queues, types, tags, and the node that the members are connected to.
@@ -79,9 +84,10 @@ class WorkerGroup:
         if len(partitions) == 1:
             return partitions[0].best(self.types)
         found = [each for each in [one.best(self.types) for one in partitions] if each is not None]
-        if len(found) > 1 and any(each.queue.is_shared_fairly for each in found):
-            return next_of(found)
-        return min(found, key=by_sort_key, default=None)
+        if len(found) <= 1:
+            return found[0] if found else None
+        is_fair = any(each.queue.is_shared_fairly for each in found)
+        return started_first(next_of(found) if is_fair else min(found, key=by_sort_key), found)
 
 
 class WorkerGroups:
@@ -124,7 +130,7 @@ class WorkerGroups:
             worker.namespace,
             tuple(sorted(dict.fromkeys(worker.queues))),
             tuple(sorted(dict.fromkeys(worker.types))),
-            tuple(sorted(dict.fromkeys(worker.tags))),
+            tuple(sorted(dict.fromkeys(worker.tags + (STEPS_TAG,) * worker.runs_steps))),
             worker.node,
         )
         group = self.by_profile.get(profile) or self._found(profile, ready)
@@ -146,14 +152,16 @@ class WorkerGroups:
 
     def move(self, worker: Worker, node: str, ready: Ready) -> None:
         """Change the node that a worker is connected to."""
-        if worker.node == node:
-            return
-        if worker.number not in self.of_worker:
+        if worker.node != node:
             worker.node = node
+            self.regroup(worker, ready)
+
+    def regroup(self, worker: Worker, ready: Ready) -> None:
+        """Put an active worker whose profile has changed into its new group."""
+        if worker.number not in self.of_worker:
             return
         free_slots = worker.free_slots
         self.dismiss(worker, ready)
-        worker.node = node
         self.enlist(worker, ready)
         self.set_free_slots(worker, free_slots)
 

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
+
+# The scheduler treats the ability to run steps as a tag. Users cannot write this one.
+STEPS_TAG: Final = "\0steps"
 
 
 @dataclass(slots=True, eq=False)
@@ -49,5 +53,6 @@ class Worker:
     ahead: tuple[tuple[str, int], ...] = ()
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
+    runs_steps: bool = False  # Other workers would run a task's saved steps again.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None

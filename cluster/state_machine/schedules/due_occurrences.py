@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.scope import (
     all_queues,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancel_and_retry, submissions
+from quorate.cluster.state_machine.tasks import cancellation, submissions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
 
 # An occurrence still counts as on time if it is handled up to this much too late. Otherwise a
@@ -178,7 +178,7 @@ def _cancel_open(state: State, schedule: Schedule) -> None:
     tasks = state.namespace(schedule.namespace).tasks
     open_ids = state.of(Schedules).open_tasks.get(schedule.key, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
-        cancel_and_retry.cancel(state, Cancel(task_id, schedule.namespace))
+        cancellation.cancel(state, Cancel(task_id, schedule.namespace))
 
 
 def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:

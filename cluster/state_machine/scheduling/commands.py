@@ -43,6 +43,8 @@ class Register(Command[Registered | Refused]):
     code_version: str | None = field(default=None, metadata={"since": 3})
     # Whether all handlers run in child processes, so that they seldom crash the worker.
     has_child_processes: bool = field(default=False, metadata={"since": 4})
+    # Whether the worker replays steps. A repeated command can turn this on, after an upgrade.
+    runs_steps: bool = field(default=False, metadata={"since": 4})
 
 
 class Offered(NamedTuple):

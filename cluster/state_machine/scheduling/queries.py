@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, Lease, TaskStat
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
 from quorate.cluster.state_machine.records.tasks import Task
@@ -58,6 +59,7 @@ class WorkerView(NamedTuple):
     attempts_failed: int
     leased_ahead: int = 0  # How many prefetched tasks are waiting in the worker for a slot.
     has_child_processes: bool = False
+    runs_steps: bool = False
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -137,6 +139,7 @@ class QueueView(NamedTuple):
     pending_since_ms: int | None  # Cluster time at which its oldest pending task became pending.
     settings: QueueSettings = NO_SETTINGS
     owners: tuple[str, ...] = ()
+    dead_letters: int = 0  # The failed tasks, without children.
 
 
 class QueuePage(NamedTuple):
@@ -158,7 +161,7 @@ class GetQueue(Query[QueueView | None]):
 def get_queue(state: State, query: GetQueue) -> QueueView | None:
     """The queue, if it exists."""
     queue = state.namespace(query.namespace).queues.by_name.get(query.queue)
-    return None if queue is None else _queue(queue)
+    return None if queue is None else _queue(state.namespace(query.namespace), queue)
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +183,8 @@ def list_queues(state: State, query: ListQueues) -> QueuePage:
         key=lambda queue: queue.name,
         is_wanted=lambda queue: query.sees is None or query.sees(queue.name),
     )
-    return QueuePage(tuple(map(_queue, queues)), following)
+    namespace = state.namespace(query.namespace)
+    return QueuePage(tuple([_queue(namespace, queue) for queue in queues]), following)
 
 
 def _running(state: State, task: Task) -> RunningTask:
@@ -211,10 +215,11 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         attempts_failed=worker.attempts_failed,
         leased_ahead=len(worker.leases) - len(running),
         has_child_processes=worker.has_child_processes,
+        runs_steps=worker.runs_steps,
     )
 
 
-def _queue(queue: Queue) -> QueueView:
+def _queue(namespace: Namespace, queue: Queue) -> QueueView:
     arrival = queue.oldest_arrival()
     return QueueView(
         name=queue.name,
@@ -223,6 +228,7 @@ def _queue(queue: Queue) -> QueueView:
         pending_since_ms=None if arrival is None else arrival // ARRIVALS_PER_MS,
         settings=queue.settings,
         owners=queue.owners,
+        dead_letters=namespace.dead.count(queue=queue.name),
     )
 
 

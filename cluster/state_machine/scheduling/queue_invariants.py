@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from quorate.cluster.state_machine.model import TaskStatus, by_sort_key
+from quorate.cluster.state_machine.model import WAITING, TaskStatus, by_sort_key
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
@@ -51,6 +51,8 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
             yield f"queue {name}: {number} tasks counted as {status}, expected {counted[status]}"
     if queue.size != len(tasks):
         yield f"queue {name}: {queue.size} tasks counted, expected {len(tasks)}"
+    if queue.workflows_waiting != sum(t.spec.has_steps and t.status in WAITING for t in tasks):
+        yield f"queue {name}: {queue.workflows_waiting} waiting tasks counted with steps"
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]
     waiting = [task for level in queue.pending.values() for task in level]
     if sorted(waiting, key=by_sort_key) != sorted(pending, key=by_sort_key):
@@ -63,7 +65,7 @@ def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
 
 def _partitions(state: State) -> Iterator[str]:
     """A queue partition is paused if and only if its queue is."""
-    for (namespace, name, _), partition in state.ready.partitions.items():
+    for (namespace, name, *_), partition in state.ready.partitions.items():
         queue = state.namespace(namespace).queues.by_name.get(name)
         if partition.is_paused != (queue is not None and queue.is_paused):
             yield f"queue partition {partition.key}: is_paused differs from its queue"

@@ -52,7 +52,7 @@ def match(state: State) -> None:
     while fresh:
         token, units_left = state.newest_token, state.units_left
         hidden: _Hidden = []
-        sources = _sources(fresh)
+        sources = _sources(fresh, has_started=state.ready.started > 0)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
         fresh.clear()
@@ -81,18 +81,20 @@ def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -
         to_check[head.offered_in()] = None
 
 
-def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
+def _sources(
+    fresh: dict[SubQueue | WorkerGroup, None], *, has_started: bool
+) -> list[SubQueue | WorkerGroup]:
     """The sub-queues and worker groups to serve.
 
     A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
     That sub-queue is then replaced by its worker groups, because only a worker group compares the
-    sub-queues of all tenants.
+    sub-queues of all tenants. The same goes for all queues while started work is waiting.
     """
     sources: list[SubQueue | WorkerGroup] = []
     for source in fresh:
         if (
             isinstance(source, SubQueue)
-            and source.queue.is_shared_fairly
+            and (has_started or source.queue.is_shared_fairly)
             and source.sort_key is not None
         ):
             sources.extend(source.partition.groups)
@@ -248,4 +250,5 @@ def _may_wait_in_worker(state: State, task: Task) -> bool:
         return False
     if task.expires_at_ms is not None and task.expires_at_ms <= state.now.wall_ms + AHEAD_EXPIRY_MS:
         return False
-    return payloads.size_of(task.payload) <= AHEAD_BYTES_MAX
+    steps_size = 0 if run is None or run.steps is None else run.steps.size
+    return payloads.size_of(task.payload) + steps_size <= AHEAD_BYTES_MAX

@@ -59,6 +59,7 @@ from quorate.cluster.state_machine.scope import (
     of_worker,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks import leases, overruns, suspects, transitions
 
 # The first state machine version in which heartbeats report blocked slots.
@@ -87,10 +88,14 @@ def _of_new_worker(command: Register) -> Scope:
 )
 def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
+    runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
     worker = state.namespace(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost(worker)
+        if runs_steps and not worker.runs_steps:
+            worker.runs_steps = True
+            state.groups.regroup(worker, state.ready)
         return Registered(worker.id)
 
     state.newest_number += 1
@@ -112,6 +117,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         number=state.newest_number,
         code_version=command.code_version,
         has_child_processes=command.has_child_processes,
+        runs_steps=runs_steps,
     )
     namespace = state.open_namespace(worker.namespace)
     namespace.workers[worker.id] = worker

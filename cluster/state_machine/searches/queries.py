@@ -26,8 +26,9 @@ from quorate.cluster.state_machine.scope import (
     no_queue,
     of_queue,
 )
-from quorate.cluster.state_machine.searches.waiting import waiting
+from quorate.cluster.state_machine.searches.waiting import blocked_on, waiting
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepStatus
 
 _NO_RUN = Run()  # The default values for a task that has no `Run` record.
 
@@ -67,6 +68,8 @@ class TaskView(NamedTuple):
     exceptions: tuple[RaisedException, ...] = ()  # The exceptions of the newest failed attempts.
     code_version: str | None = None  # The version of the code that ran the task last.
     schedule: str | None = None  # The schedule that submitted the task.
+    step_counts: tuple[tuple[StepStatus, int], ...] | None = None
+    blocked_on: tuple[str, ...] = ()  # The first of the steps that a blocked task waits for.
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,4 +241,6 @@ def task_view(state: State, task: Task) -> TaskView:
         exceptions=run.exceptions,
         code_version=run.code_version,
         schedule=spec.schedule,
+        step_counts=None if run.steps is None else run.steps.counts(),
+        blocked_on=() if run.steps is None else blocked_on(run.steps),
     )

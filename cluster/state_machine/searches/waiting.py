@@ -2,27 +2,32 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.flow_control import savings
-from quorate.cluster.state_machine.model import PENDING, RETRYING, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of
+from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task, key_of, steps_of
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
 
 
 class Waiting(NamedTuple):
-    """What a task waits for. Both fields are None unless the task is pending or snoozed."""
+    """What a task waits for. A pending or snoozed task has both fields, a blocked one a detail."""
 
     reason: str | None = None
     detail: str | None = None
 
 
 _FOR_NOTHING = Waiting()
+BLOCKED_ON_MAX = 10
+_NAMED_MAX = 3  # How many steps the message names.
 
 
 def waiting(state: State, task: Task) -> Waiting:
@@ -32,6 +37,8 @@ def waiting(state: State, task: Task) -> Waiting:
     `rate`, `free_worker` or `slot` for a pending task, and `snooze` for a task that is retried
     without having failed.
     """
+    if task.status is BLOCKED:
+        return _for_steps(task)
     if task.status is not PENDING:
         return _for_retry(task) if task.status is RETRYING else _FOR_NOTHING
     spec = task.spec
@@ -43,7 +50,8 @@ def waiting(state: State, task: Task) -> Waiting:
         if group.serves(spec.type) and all(tag in group.tags for tag in spec.requires)
     ]
     if not groups:
-        tags = f" with the tags {', '.join(spec.requires)}" if spec.requires else ""
+        tags = f" with the tags {', '.join(spec.plain.requires)}" if spec.plain.requires else ""
+        tags += " that can run steps" if spec.has_steps else ""
         detail = f"no worker{tags} serves the type {spec.type} in the queue {spec.queue}"
         return Waiting("worker", detail)
     return (
@@ -54,6 +62,33 @@ def waiting(state: State, task: Task) -> Waiting:
         or _for_saving(state, task)
         or _for_slot(state, task, groups)
     )
+
+
+def blocked_on(own: Steps) -> tuple[str, ...]:
+    """The names of the first steps that a task waits for."""
+    return () if own.wait is None else tuple(islice(own.wait.lists, BLOCKED_ON_MAX))
+
+
+def _for_steps(task: Task) -> Waiting:
+    own = steps_of(task)
+    assert own is not None, "a blocked task must have steps"
+    assert own.wait is not None, "a blocked task must wait for steps"
+    named = [_step_text(own, name) for name in blocked_on(own)[:_NAMED_MAX]]
+    if others := len(own.wait.lists) - len(named):
+        named.append(f"{others:,} more")
+    last = named.pop()
+    word = "and" if len(own.wait.missing) == 1 else "or"
+    listed = f"{', '.join(named)} {word} {last}" if named else last
+    return Waiting(None, f"the task waits for {listed}")
+
+
+def _step_text(own: Steps, name: str) -> str:
+    step = own.by_name.get(name)
+    if step is None:
+        return f"the signal {name.removeprefix(SIGNAL_PREFIX).partition('#')[0]!r}"
+    if step.is_dependency:
+        return f"the dependency {step.task_id}"
+    return f"the sleep {name!r}" if step.task_id is None else f"the child {name!r}"
 
 
 def _for_retry(task: Task) -> Waiting:

@@ -126,10 +126,13 @@ class Fail(Command[Accepted | Refused]):
     counts: bool = field(default=True, metadata={"since": 4})
     # One of the task's limits, under which no task starts during that delay.
     pause: str | None = field(default=None, metadata={"since": 4})
+    # Whether the handler has ended because of a request to cancel. A task with steps needs this,
+    # because its other failures are retried even after such a request.
+    is_cancelled: bool = field(default=False, metadata={"since": 4})
 
     @property
     def chooses_retry(self) -> bool:
-        """Whether a field of state machine version 4 is set."""
+        """Whether the worker says when the task runs again."""
         return self.retry_after_ms is not None or not self.counts or self.pause is not None
 
 
@@ -162,6 +165,8 @@ class Cancel(Command[Accepted | Refused]):
     op: ClassVar[str] = "cancel"
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    # Ends the task and its descendants at once, even if they are running or have steps.
+    force: bool = field(default=False, metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +176,8 @@ class Retry(Command[Accepted | Refused]):
     op: ClassVar[str] = "retry"
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    # This step and those added after it are discarded too.
+    from_step: str | None = field(default=None, metadata={"since": 4})
 
 
 class Removed(NamedTuple):

@@ -94,10 +94,14 @@ def find_equal(state: State, spec: TaskSpec, unique: Unique, visible: Patterns) 
         for tasks in (by_scope.values() if tenant is None else [by_scope.get(tenant, {})])
         for task in tasks.values()
         if not (unique.among is UniqueAmong.RECENT and task.created.wall_ms <= since_ms)
-        and not (unique.among is UniqueAmong.WAITING and task.status is PROCESSING)
+        and not (unique.among is UniqueAmong.WAITING and _has_started(task))
         and matches(visible, task.spec.queue)
     ]
     return max(equal, key=by_number).id if equal else None
+
+
+def _has_started(task: Task) -> bool:
+    return task.status is PROCESSING or task.spec.has_steps
 
 
 def _submissions(state: State, key: UniqueKey, tenant: str | None) -> Iterable[RecentSubmission]:

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.records.namespaces import Namespace, by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
-from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.records.tasks import Run, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import outcomes, transitions
 
@@ -133,7 +133,8 @@ def _due(state: State) -> Iterator[str]:
             (dated if is_date else timers).append(timer)
         limit_ms = task.spec.policy.timeout_ms
         if task.status is TaskStatus.PROCESSING and limit_ms is not None and task.run is not None:
-            timeouts.append(due_key((task.run.leased_at_ms or 0) + limit_ms, task.number))
+            since_ms = max(task.run.leased_at_ms or 0, task.run.stepped_at_ms)
+            timeouts.append(due_key(since_ms + limit_ms, task.number))
     if sorted(timers) != [task.timer for task in state.timers]:
         yield "the timers do not match the tasks"
     if sorted(dated) != [task.timer for task in state.dated]:
@@ -175,7 +176,7 @@ def _overruns(state: State) -> Iterator[str]:
 
 def _dead(name: str, namespace: Namespace) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
-    failed = [task for task in namespace.listing if task.status is TaskStatus.FAILED]
+    failed = [task for task in namespace.listing if is_dead_letter(task)]
     if list(namespace.dead) != sorted(failed, key=by_sort_key):
         yield f"{name}: the dead letters do not match the failed tasks in order"
     pairs = Counter((task.spec.queue, task.spec.type) for task in failed)

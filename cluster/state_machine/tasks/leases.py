@@ -28,10 +28,10 @@ from quorate.cluster.state_machine.model import (
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import durations, transitions
+from quorate.cluster.state_machine.tasks import durations, step_pages, transitions
 
 # The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2
@@ -77,8 +77,17 @@ def set_timeout(state: State, task: Task, timeout_ms: int) -> None:
     run = task.run
     assert run is not None, "a running task must have a Run record"
     assert run.leased_at_ms is not None, "a running task must have a lease start time"
-    run.timeout = due_key(run.leased_at_ms + timeout_ms, task.number)
+    run.timeout = due_key(max(run.leased_at_ms, run.stepped_at_ms) + timeout_ms, task.number)
     state.timeouts.add(task)
+
+
+def restart_timeout(state: State, task: Task, run: Run) -> None:
+    """Count the timeout of a running task from now, because it has added a step."""
+    timeout_ms = task.spec.policy.timeout_ms
+    if timeout_ms is not None:
+        state.timeouts.remove(task)
+        run.stepped_at_ms = state.now.cluster_ms
+        set_timeout(state, task, timeout_ms)
 
 
 def take_back(state: State, task: Task) -> Worker:
@@ -154,7 +163,7 @@ def give_back(
     """
     worker = take_back(state, task)
     run = transitions.run_of(state, task)
-    if run.cancel_requested:
+    if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker.id)
         return
     run.worker_id = None
@@ -177,7 +186,9 @@ def free_slots_of(worker: Worker) -> int:
 def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
     tasks = state.namespaces[worker.namespace].tasks
-    return tuple([lease_of(tasks[task_id], token) for token, task_id in newer(worker, above)])
+    return tuple(
+        [lease_of(state, tasks[task_id], token) for token, task_id in newer(worker, above)]
+    )
 
 
 def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
@@ -194,7 +205,7 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
     return found
 
 
-def lease_of(task: Task, token: int) -> Lease:
+def lease_of(state: State, task: Task, token: int) -> Lease:
     """Everything the worker needs to run *task*."""
     spec = task.spec
     extras = task.extras or NO_EXTRAS
@@ -223,6 +234,8 @@ def lease_of(task: Task, token: int) -> Lease:
         spec.policy.max_attempts,
         spec.tenant,
         extras.key,
+        None if run.steps is None else step_pages.page_for(state, task, run.steps, run.worker_id),
+        extras.depends_on,
     )
     return _new(Lease, values)
 

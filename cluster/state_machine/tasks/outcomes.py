@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     Scope,
@@ -69,7 +69,7 @@ def fail_attempt(
     """
     run = transitions.run_of(state, task)
     suspects.forget_losses(run)
-    if run.cancel_requested:
+    if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
     forget_unstarted(state, run)
@@ -103,7 +103,7 @@ def snooze(
     """
     run = transitions.run_of(state, task)
     suspects.forget_losses(run)
-    if run.cancel_requested:
+    if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id)
         return
     forget_unstarted(state, run)
@@ -128,7 +128,7 @@ def fail_unstarted(
     task becomes a dead letter.
     """
     run = transitions.run_of(state, task)
-    if run.cancel_requested:
+    if ends_cancelled(task, run):
         fail_attempt(state, task, error, may_retry=False, worker_id=worker_id)
         return
     suspects.forget_losses(run)
@@ -171,12 +171,12 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     """Accept the result, unless a newer lease has superseded the token."""
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.result) > PAYLOAD_BYTES_MAX:
-        return _too_large("result", command.task_id, len(command.result))
+        return too_large("result", command.task_id, len(command.result))
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
-    if task.status is COMPLETED and _was_accepted(task, token):
+    if task.status is COMPLETED and was_accepted(task, token):
         return Accepted(task.id, task.status, is_duplicate=True)
     run = _open_run(task, token)
     if run is None:
@@ -210,7 +210,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
             refused.append(token)
         elif (run := _open_run(task, token)) is not None:
             _accept(state, task, run, result, content_type)
-        elif task.status is not COMPLETED or not _was_accepted(task, token):
+        elif task.status is not COMPLETED or not was_accepted(task, token):
             refused.append(token)
     if refused:
         for task_id, token, _ in command.results:
@@ -219,7 +219,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
 
 
 def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str) -> None:
-    worker_id = _end_run(state, task, run)
+    worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
     state.bytes_used += sizes.blob_bytes(result)
     run.result = result
@@ -241,12 +241,12 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
         return Refused(Refusal.UPGRADE_PENDING, detail)
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
-        return _too_large("error", command.task_id, len(command.error))
+        return too_large("error", command.task_id, len(command.error))
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
-    if task.status is not COMPLETED and _was_accepted(task, token):
+    if task.status is not COMPLETED and was_accepted(task, token):
         return Accepted(task.id, task.status, is_duplicate=True)
     run = _open_run(task, token)
     if run is None:
@@ -261,8 +261,11 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
 
 
 def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
-    worker_id = _end_run(state, task, run)
+    worker_id = end_run(state, task, run)
     error, chosen_ms = command.error, command.retry_after_ms
+    if command.is_cancelled and run.cancel_requested:
+        transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
+        return
     if not command.counts:
         snooze(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
         return
@@ -299,7 +302,7 @@ def release(state: State, command: Release) -> Accepted | Refused:
 def report(state: State, command: Report) -> Accepted | Refused:
     """Store the newest progress, if the memory limit allows it."""
     if len(command.progress) > PAYLOAD_BYTES_MAX:
-        return _too_large("progress", command.task_id, len(command.progress))
+        return too_large("progress", command.task_id, len(command.progress))
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -309,7 +312,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     run = transitions.run_of(state, task)
     is_same_type = run.progress_content_type == command.content_type
     if is_same_type and payloads.is_same(run.progress, command.progress):
-        _hear_owner(state, task, run)
+        hear_owner(state, task, run)
         return Accepted(task.id, task.status, is_duplicate=True)
     grown = sizes.blob_bytes(command.progress) - sizes.blob_bytes(run.progress)
     if grown > 0 and not quota.is_left(state, grown):
@@ -322,12 +325,13 @@ def report(state: State, command: Report) -> Accepted | Refused:
     state.bytes_used += grown
     run.progress = command.progress
     run.progress_content_type = command.content_type
-    _hear_owner(state, task, run)
+    hear_owner(state, task, run)
     state.happened("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)
     return Accepted(task.id, task.status)
 
 
-def _too_large(what: str, task_id: str, size: int) -> Refused:
+def too_large(what: str, task_id: str, size: int) -> Refused:
+    """The refusal of a payload over `PAYLOAD_BYTES_MAX`."""
     return Refused(
         Refusal.TOO_LARGE,
         f"the {what} of task {task_id} has {size:,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}",
@@ -344,12 +348,12 @@ def _open_run(task: Task, token: int) -> Run | None:
     return run if is_current or run.late_token == token else None
 
 
-def _was_accepted(task: Task, token: int) -> bool:
+def was_accepted(task: Task, token: int) -> bool:
     """Whether an outcome was already accepted for *token*, which makes this request a duplicate."""
     return task.run is not None and task.run.accepted_token == token
 
 
-def _end_run(state: State, task: Task, run: Run) -> str | None:
+def end_run(state: State, task: Task, run: Run) -> str | None:
     """Record that an outcome was accepted for the run's lease token, and end the lease.
 
     Returns the worker's id, or None if the worker was lost.
@@ -366,8 +370,8 @@ def _end_run(state: State, task: Task, run: Run) -> str | None:
     return worker.id
 
 
-def _hear_owner(state: State, task: Task, run: Run) -> None:
-    """Extend the session of the worker that sent the progress."""
+def hear_owner(state: State, task: Task, run: Run) -> None:
+    """Extend the session of the worker that runs *task*, because it has sent something."""
     if state.machine_version >= leases.WHOLE_LEASES_FROM:
         assert run.worker_id is not None, "a running task must have a worker"
         leases.renew(state, task.spec.namespace_record.workers[run.worker_id])

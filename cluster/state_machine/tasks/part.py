@@ -55,7 +55,7 @@ _TASKS = Layout(
 _RUNS = Layout(
     Run,
     last={2: "timeline", 3: "code_version"},
-    derived=("timeout",),
+    derived=("steps", "timeout"),  # Steps have their own sections.
     shared=("worker_id", "progress_content_type", "result_content_type", "code_version"),
 )
 _OVERRUNS = Layout(Overrun, last={})
@@ -79,6 +79,7 @@ def _task_bytes(task: Task) -> int:
     size = payloads.size_of(task.payload)
     if task.extras is not None:
         size += sum([len(key) + len(value) for key, value in task.extras.meta])
+        size += sum(map(len, task.extras.depends_on))
     run = task.run
     if run is not None:
         size += payloads.size_of(run.result) + payloads.size_of(run.progress) + len(run.error or "")
@@ -147,6 +148,7 @@ def _put_in(state: State, namespace: Namespace, task: Task) -> None:
     queue = task.spec.queue_record
     queue.size += 1
     queue.by_status[task.status] += 1
+    task.spec.count_workflow(task.status, 1)
     transitions.set_timer(state, task)
     key = key_of(task)
     if key is not None and (task.has_key or task.status is TaskStatus.PENDING):

@@ -34,6 +34,7 @@ class Counts(NamedTuple):
     workers_active: int
     submitted_ever: int
     slots_blocked: int
+    dead_letters: int = 0  # The failed tasks, without children.
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,7 @@ def count(state: State, query: GetCounts) -> Counts:
         slots_blocked=sum(
             group.blocked_slots for profile, group in groups if profile[0] == query.namespace
         ),
+        dead_letters=state.namespace(query.namespace).dead.count(),
     )
 
 
@@ -123,4 +125,6 @@ def _submission(task: Task) -> Entry:
     """The first entry of the timeline, derived from the task's own fields."""
     created = task.created
     status = TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING
+    if task.extras is not None and task.extras.depends_on:
+        status = TaskStatus.BLOCKED
     return Entry(created.index, created.term, created.cluster_ms, "submitted", status)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import PENDING, SCHEDULED
+from quorate.cluster.state_machine.model import BLOCKED, PENDING, SCHEDULED
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_COMPARED_FROM,
     NO_EXTRAS,
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.new_task import (
     spec_as_submitted,
 )
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM, KEYS_MAX
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_task
@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.scope import (
     new_tasks,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import duplicates, transitions
+from quorate.cluster.state_machine.tasks import dependencies, duplicates, transitions
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -57,7 +57,7 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
-    when the new tasks exceed the memory quota.
+    when the new tasks exceed the memory quota; DEPENDENCY_UNKNOWN.
     """
     return _submit(state, command.tasks, command.visible)
 
@@ -96,6 +96,25 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
     return Noted(is_news=True)
 
 
+def add_unchecked(state: State, news: Sequence[NewTask]) -> None:
+    """Add tasks that the cluster creates itself, with unused ids and their types' options."""
+    tasks = []
+    start = 0
+    for end, new in enumerate(news, start=1):
+        state.bytes_used += sizes.new_task_bytes(new)
+        if end == len(news) or news[end].spec is not new.spec:
+            tasks += _add(state, tuple(news[start:end]))
+            start = end
+    _block(state, tasks, {})
+
+
+def _block(state: State, tasks: list[Task], replaced: dict[str, str]) -> None:
+    """Let new tasks wait for their dependencies."""
+    for task in tasks:
+        if task.status is BLOCKED:
+            dependencies.begin(state, task, replaced)
+
+
 def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submitted | Refused:
     if state.type_options.bytes_used:
         news = state.type_options.apply(news)
@@ -108,6 +127,7 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
 
     if False not in are_new and (len(are_new) == 1 or _have_one_spec(news)):
         tasks = _add(state, news)
+        _block(state, tasks, {})
         scheduler.match(state)
         replies = [_new(SubmittedTask, (task.id, task.status, False)) for task in tasks]
     else:
@@ -115,6 +135,13 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
             (new.id, _add(state, (new,))[0], False) if is_new else _known(state, new, visible)
             for new, is_new in zip(news, are_new, strict=True)
         ]
+        # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
+        replaced = {
+            new.id: task_id if task is state.task(new.spec.namespace, task_id) else ""
+            for new, (task_id, task, is_known) in zip(news, results, strict=True)
+            if is_known
+        }
+        _block(state, [task for _, task, is_known in results if task and not is_known], replaced)
         scheduler.match(state)
         replies = [
             _new(SubmittedTask, (task_id, None if task is None else task.status, is_known))
@@ -162,7 +189,9 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
     added = list(by_id.values())
     remembered_keys = len(bodies) + (_newly_remembered(state, added) if unique else 0)
     refused = _over_length(state, added) if has_settings else None
-    return refused or quota.claim(state, added, keys=remembered_keys) or are_new
+    if later := dependencies.bytes_needed(added):
+        refused = dependencies.check(state, tasks, are_new, visible) or refused
+    return refused or quota.claim(state, added, keys=remembered_keys, later=later) or are_new
 
 
 def _earlier_body(
@@ -320,6 +349,8 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
         tasks.append(task)
         if task.status is PENDING:
             waiting.append(task)
+        elif task.status is BLOCKED:
+            spec.moved(SCHEDULED, BLOCKED)  # `submitted` counts it as scheduled.
     spec.namespace_record.listing.extend(tasks)
     spec.submitted(len(waiting), len(tasks) - len(waiting))
     if waiting:
@@ -362,7 +393,9 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
     task = blank_task(task_id, payload, spec, now, number)
     task.extras = extras
     task.run_at_ms = run_at_ms
-    if is_early:
+    if extras is not None and extras.depends_on:
+        task.status = BLOCKED
+    elif is_early:
         task.status = SCHEDULED
     else:
         task.sort_key = transitions.next_sort_key(state, spec.priority)

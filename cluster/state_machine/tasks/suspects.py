@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.model import (
     TaskStatus,
     by_sort_key,
 )
-from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
@@ -72,7 +72,7 @@ def lose_delivery(state: State, task: Task, run: Run) -> None:
     The token stays valid until the task is leased again.
     """
     verdict = _verdict(run)
-    if verdict is not None and not run.cancel_requested:
+    if verdict is not None and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)
         transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)
         run.is_suspect = True  # If a user retries the dead letter, it is on trial from the start.
@@ -94,14 +94,16 @@ def forget_losses(run: Run) -> None:
 
 
 def acquit(state: State, task: Task, run: Run) -> None:
-    """Stop treating a running task as a crash suspect, because its worker has returned it."""
+    """Stop treating a running task as a crash suspect, because its worker has survived it."""
     if run.is_suspect or run.losses:
         transitions.set_error(state, run, None)
     forget_losses(run)
     if run.is_suspect:
         run.is_suspect = False
         assert run.worker_id is not None, "a running task must have a worker"
-        state.groups.release(task.spec.namespace_record.workers[run.worker_id])
+        worker = task.spec.namespace_record.workers[run.worker_id]
+        state.groups.remove_suspect(worker, run.lease_token or 0)
+        state.groups.release(worker)
 
 
 def adopt(state: State) -> None:

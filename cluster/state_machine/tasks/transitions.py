@@ -11,6 +11,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
     ARRIVALS_PER_MS,
+    BLOCKED,
     FAILED,
     FINAL,
     PENDING,
@@ -22,7 +23,7 @@ from quorate.cluster.state_machine.model import (
     sort_key_of,
 )
 from quorate.cluster.state_machine.records import keys, sizes
-from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, key_of
+from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, is_dead_letter, key_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import duplicates
 
@@ -69,7 +70,7 @@ def enter(state: State, task: Task) -> None:
         key = key_of(task)
         if key is None or keys.claim(spec.queue_record, task, key):
             show(state, task)
-    elif status is FAILED:
+    elif status is FAILED and is_dead_letter(task):
         task.spec.namespace_record.dead.add(task)
     elif status in FINAL:
         task.spec.namespace_record.ended.add(task)
@@ -109,7 +110,7 @@ def _leave(state: State, task: Task) -> None:
             keys.withdraw(spec.queue_record, task, key)
         elif not keys.is_held_back(task):
             state.ready.remove(task)
-    elif status is FAILED:
+    elif status is FAILED and is_dead_letter(task):
         task.spec.namespace_record.dead.remove(task)
     elif status in FINAL:
         task.spec.namespace_record.ended.remove(task)
@@ -141,7 +142,7 @@ def drop_timer(state: State, task: Task) -> None:
 def timer_of(task: Task) -> int | None:
     """Compute the value that `task.timer` should have."""
     status = task.status
-    if status is PROCESSING or status is FAILED:
+    if status is PROCESSING or status is BLOCKED or (status is FAILED and is_dead_letter(task)):
         # Running tasks use `Run.timeout` instead of a timer. Dead letters do not expire.
         return None
     if status is PENDING:
@@ -253,6 +254,11 @@ def _remove(state: State, task: Task, why: str | None) -> None:
     del namespace.tasks[task.id]
     if not task.status.is_final:
         state.task_ended(task)
+    if task.run is not None and task.run.steps is not None:
+        task.spec.count_workflow(task.status, -1)
+        for part in state.parts:
+            if part.steps_removed is not None:
+                part.steps_removed(state, task)
     if task.has_key:
         release_key(state, task)
     namespace.tally.removed(task.status)

@@ -1,0 +1,201 @@
+"""The steps of one task, as plain data with counts. `tasks/steps.py` has the rules."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from mypy_extensions import mypyc_attr
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    OPEN,
+    StepKind,
+    StepStatus,
+    signal_step,
+)
+
+if TYPE_CHECKING:
+    from quorate.cluster.state_machine.records.tasks import Task
+
+
+class StepOutcome(NamedTuple):
+    """What a step has ended with."""
+
+    result: bytes | None = None
+    content_type: str | None = None
+    error: str | None = None
+    exception: bytes | None = None
+
+
+def outcome_size(outcome: StepOutcome | None) -> int:
+    """How much of `STEPS_BYTES_MAX` an outcome takes."""
+    if outcome is None:
+        return 0
+    size = payloads.size_of(outcome.result) + payloads.size_of(outcome.exception)
+    return size if outcome.error is None else size + len(outcome.error)
+
+
+@mypyc_attr(acyclic=True)
+class Step:
+    """One step. Times are wall time."""
+
+    __slots__ = (
+        "added",
+        "after",
+        "changed",
+        "code_version",
+        "created_ms",
+        "finished_ms",
+        "is_dated",
+        "kind",
+        "name",
+        "order",
+        "outcome",
+        "owner",
+        "position",
+        "shared",
+        "status",
+        "task_id",
+    )
+
+    def __init__(self, name: str, kind: StepKind, created_ms: int) -> None:
+        self.name = name
+        self.kind = kind
+        self.created_ms = created_ms
+        self.finished_ms: int | None = None
+        self.status = OPEN
+        self.outcome: StepOutcome | None = None
+        self.shared = 0  # The outcome's key in `Workflows.shared`, if other tasks have it too.
+        # The step's first and last place in `Steps.changes`, from 1.
+        self.added = 0
+        self.changed = 0
+        self.position = 0  # The order of ending, from 1.
+        self.after = 0  # How many steps had ended when the handler decided on this one.
+        self.task_id: str | None = None  # The child or the dependency.
+        self.code_version: str | None = None
+        # A unique number that sorts dependencies by age. For a sleep, a `due_key` with its end.
+        self.order = 0
+        self.is_dated = False  # Whether the end of a sleep is calendar time.
+        self.owner: Task | None = None  # Set while an index of `Workflows` has the step.
+
+    @property
+    def is_dependency(self) -> bool:
+        """Whether the step stands for a task in `depends_on`."""
+        return self.name.startswith(DEPENDENCY_PREFIX)
+
+    def __repr__(self) -> str:
+        return f"Step({self.name!r}, {self.status}, {self.position}, {self.outcome})"
+
+
+@mypyc_attr(acyclic=True)
+class Wait:
+    """What a blocked task waits for: all steps of one of several lists."""
+
+    __slots__ = ("lists", "memory", "missing")
+
+    def __init__(self, lists: dict[str, tuple[int, ...]], missing: list[int], memory: int) -> None:
+        self.lists = lists  # For each step that has not ended, the lists that contain it.
+        self.missing = missing  # For each list, how many of its steps have not ended.
+        self.memory = memory
+
+    def is_ended_by(self, name: str) -> bool:
+        """Count the end of a step. Return whether it completes a list."""
+        for number in self.lists.pop(name, ()):
+            self.missing[number] -= 1
+            if not self.missing[number]:
+                return True
+        return False
+
+
+@mypyc_attr(acyclic=True)
+class Steps:
+    """The steps of a task. The tables that few tasks need are None while they are empty."""
+
+    __slots__ = (
+        "by_name",
+        "cancel_token",
+        "cancelled",
+        "changes",
+        "discarded",
+        "ended",
+        "epoch",
+        "failed",
+        "has_restarted_cancelled",
+        "horizon",
+        "memory",
+        "open",
+        "readers",
+        "restarts",
+        "shared",
+        "signal_counts",
+        "signal_ids",
+        "size",
+        "wait",
+    )
+
+    def __init__(self, epoch: int) -> None:
+        self.epoch = epoch  # See `StepCursor`.
+        self.by_name: dict[str, Step] = {}  # In the order of adding.
+        self.changes: list[Step] = []  # A step that was open is listed again when it ends.
+        self.ended = 0  # The highest `Step.position` so far.
+        self.horizon = 0  # The highest `Step.after`.
+        self.open = 0
+        self.failed = 0
+        self.cancelled = 0
+        self.shared = 0  # How many steps have a shared outcome.
+        self.size = 0  # What `STEPS_BYTES_MAX` limits.
+        self.memory = 0  # As `sizes.steps_bytes` estimates it.
+        self.wait: Wait | None = None
+        self.restarts = 0
+        self.discarded: dict[str, int] | None = None  # See `StepPage`.
+        self.signal_counts: dict[str, int] | None = None  # By the signal's name.
+        self.signal_ids: dict[str, str] | None = None  # The name of each one's step, oldest first.
+        # The workers that keep a copy of the steps: the id of each, and its `StepCursor.change`.
+        self.readers: tuple[tuple[str, int], ...] = ()
+        # The lease during which the cancellation was requested. That run may not know of it.
+        self.cancel_token = 0
+        self.has_restarted_cancelled = False
+
+    def count(self, step: Step, sign: int) -> None:
+        """Add *step* to the counts (1), or subtract it (-1)."""
+        self.size += sign * (len(step.name) + outcome_size(step.outcome))
+        if step.shared:
+            self.shared += sign
+        if step.status is OPEN:
+            self.open += sign
+        elif step.status is StepStatus.FAILED:
+            self.failed += sign
+        elif step.status is StepStatus.CANCELLED:
+            self.cancelled += sign
+
+    def counts(self) -> tuple[tuple[StepStatus, int], ...]:
+        """How many steps have each status."""
+        completed = len(self.by_name) - self.open - self.failed - self.cancelled
+        return tuple(
+            zip(StepStatus, (self.open, completed, self.failed, self.cancelled), strict=True)
+        )
+
+    def next_signal(self, name: str) -> str:
+        """The name of the step that the next signal of this *name* becomes."""
+        counts = self.signal_counts
+        return signal_step(name, 1 if counts is None else counts.get(name, 0) + 1)
+
+    def open_steps(self) -> list[Step]:
+        """The steps that have not ended."""
+        return [step for step in self.by_name.values() if step.status is OPEN] if self.open else []
+
+    def renumber(self, epoch: int) -> None:
+        """Begin a new epoch, after steps were removed from `by_name` or renamed."""
+        self.epoch = max(epoch, self.epoch + 1)
+        self.readers = ()
+        self.changes = [step for step in self.changes if self.by_name.get(step.name) is step]
+        for step in self.changes:
+            step.added = 0
+        for change, step in enumerate(self.changes, start=1):
+            step.added = step.added or change
+            step.changed = change
+        self.horizon = max([step.after for step in self.changes], default=0)
+
+    def __repr__(self) -> str:
+        return f"Steps({self.epoch}, {list(self.by_name.values())})"

@@ -1,0 +1,95 @@
+"""The indexes over the steps of all tasks, and the work that ended tasks have left behind."""
+
+from __future__ import annotations
+
+from collections import deque
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.sorted_records import Ordered
+
+_by_order: Final = attrgetter("order")
+
+
+class Ending(NamedTuple):
+    """How a task has ended, for the steps that wait for it."""
+
+    namespace: str
+    task_id: str
+    status: str  # The task's status, or `deleted`.
+    outcome: StepOutcome
+    key: int  # Differs for each end of each task; 0 for a deleted task.
+    # Steps with a higher `Step.order` began to wait later, and wait for the task's next end.
+    order_max: int
+
+
+class Cancellation(NamedTuple):
+    """Children that must still be cancelled."""
+
+    namespace: str
+    parent: str
+    force: bool
+    children: list[str]
+
+
+class SharedOutcome:
+    """The outcome of a dependency. It is stored and counted once for all its dependants."""
+
+    __slots__ = ("outcome", "unfinished", "users")
+
+    def __init__(self, outcome: StepOutcome) -> None:
+        self.outcome = outcome
+        self.users = 0
+        self.unfinished = 0  # While this is 0, the outcome counts as memory of ended tasks.
+
+
+class Workflows:
+    """What the steps of all tasks have in common."""
+
+    __slots__ = ("cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps")
+
+    def __init__(self) -> None:
+        self.newest = 0  # The counter for `Step.order`.
+        self.sleeps: Ordered[Step] = Ordered(_by_order)  # Open sleeps that end in wall time.
+        self.dated: Ordered[Step] = Ordered(_by_order)  # Those that end in calendar time.
+        # The open steps that stand for a dependency, by its namespace and id.
+        self.dependants: dict[tuple[str, str], Ordered[Step]] = {}
+        self.shared: dict[int, SharedOutcome] = {}  # By `Ending.key`.
+        # These can affect more tasks than one log entry may change.
+        self.endings: deque[Ending] = deque()
+        self.cancellations: deque[Cancellation] = deque()
+
+    def next_order(self) -> int:
+        """A number that no other step has."""
+        self.newest += 1
+        return self.newest
+
+    def watch(self, task: Task, step: Step) -> None:
+        """Index an open step. A child needs no index, because it names its step."""
+        if step.task_id is None:
+            step.owner = task
+            (self.dated if step.is_dated else self.sleeps).add(step)
+        elif step.is_dependency:
+            step.owner = task
+            key = task.spec.namespace, step.task_id
+            waiting = self.dependants.get(key)
+            if waiting is None:
+                waiting = self.dependants[key] = Ordered(_by_order)
+            waiting.add(step)
+
+    def unwatch(self, step: Step) -> None:
+        """Remove a step from its index, if it is in one."""
+        task = step.owner
+        if task is None:
+            return
+        step.owner = None
+        if step.task_id is None:
+            (self.dated if step.is_dated else self.sleeps).remove(step)
+            return
+        key = task.spec.namespace, step.task_id
+        waiting = self.dependants[key]
+        waiting.remove(step)
+        if waiting.first is None:
+            del self.dependants[key]

@@ -1,0 +1,91 @@
+"""The values that describe the steps of a task, and their limits.
+
+Workers import this module, so it must not import the state.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+STEPS_FROM: Final = 4  # The first state machine version with steps, dependencies and notifications.
+STEPS_MAX: Final = 20_000  # For each task.
+STEPS_BYTES_MAX: Final = 16 << 20  # The names and outcomes of a task's steps.
+ANCESTORS_MAX: Final = 32
+BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
+DEPENDENCIES_MAX: Final = 10_000
+SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
+
+# Only the cluster adds steps with this name or these prefixes.
+CANCEL: Final = "cancel"
+SIGNAL_PREFIX: Final = "signal:"
+DEPENDENCY_PREFIX: Final = "dependency:"
+
+
+class StepKind(StrEnum):
+    """What ends a step."""
+
+    FUNCTION = "function"
+    TASK = "task"  # A child or a dependency.
+    SLEEP = "sleep"
+    SIGNAL = "signal"
+    CANCEL = "cancel"  # The request to cancel the task.
+
+
+class StepStatus(StrEnum):
+    """The status of a step. It changes at most once."""
+
+    OPEN = "open"
+    COMPLETED = "completed"
+    FAILED = "failed"
+    CANCELLED = "cancelled"
+
+
+OPEN: Final = StepStatus.OPEN
+
+
+class StepCursor(NamedTuple):
+    """A reader's place: after this many changes of a task's steps. It is valid on any node."""
+
+    epoch: int = 0  # Increases when steps are discarded, and when a backup is restored.
+    change: int = 0
+
+
+class StepView(NamedTuple):
+    """A copy of a step. Times are calendar time."""
+
+    name: str
+    kind: StepKind
+    status: StepStatus
+    added: int  # Sorts steps in the order in which they were added.
+    position: int | None  # The order in which they ended, from 1.
+    result: bytes | None
+    content_type: str | None
+    error: str | None
+    exception: bytes | None  # As in `Fail`.
+    task_id: str | None
+    until_ms: int | None
+    created_at_ms: int
+    finished_at_ms: int | None
+    code_version: str | None
+
+
+class StepPage(NamedTuple):
+    """The steps that were added or ended after a cursor, in the order of their last change."""
+
+    queue: str
+    status: str  # This field and the next two are the task's.
+    progress: bytes | None
+    progress_content_type: str | None
+    steps: tuple[StepView, ...]
+    more: bool
+    after: StepCursor | None  # None: the page starts at the beginning, and replaces earlier pages.
+    next: StepCursor
+    restarts: int
+    # How often each function step was discarded since the last restart. Only on the first page.
+    discarded: tuple[tuple[str, int], ...]
+
+
+def signal_step(name: str, number: int) -> str:
+    """The name of the step that stores a signal. The first signal of a *name* has the number 1."""
+    return f"{SIGNAL_PREFIX}{name}#{number}"

@@ -1,0 +1,123 @@
+"""Cancels tasks. A task with steps runs once more, so that its handler can undo what it did."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
+from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.workflows import Cancellation
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import CANCEL, STEPS_FROM, StepKind, StepStatus
+from quorate.cluster.state_machine.tasks import leases, overruns, steps, transitions
+from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
+
+
+@handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def cancel(state: State, command: Cancel) -> Accepted | Refused:
+    """Cancel a waiting task now. If it is running or has steps, ask its handler to stop."""
+    if command.force and state.machine_version < STEPS_FROM:
+        return too_early(state.machine_version, "force", STEPS_FROM)
+    task = state.task(command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if task.status.is_final and task.status is not TaskStatus.CANCELLED:
+        return Refused(
+            Refusal.NOT_CANCELLABLE,
+            f"task {task.id} is {task.status}: it has ended already",
+            ("not_cancellable", task.id, task.status),
+        )
+
+    is_repeat = task.status.is_final if command.force else not is_cancellable(task)
+    if command.force:
+        force(state, task)
+    elif not is_repeat:
+        request(state, task)
+    return Accepted(task.id, task.status, is_duplicate=is_repeat)
+
+
+def is_cancellable(task: Task) -> bool:
+    """Whether `request` would change anything."""
+    return not (task.status.is_final or (task.run is not None and task.run.cancel_requested))
+
+
+def request(state: State, task: Task) -> None:
+    """Cancel a task for which `is_cancellable` holds."""
+    if task.status is not PROCESSING and not task.spec.has_steps:
+        transitions.finish(state, task, TaskStatus.CANCELLED)
+        return
+    run = transitions.run_of(state, task)
+    run.cancel_requested = True
+    state.happened("cancel_requested", task, worker_id=run.worker_id)
+    if task.spec.has_steps:
+        add_cancel_step(state, task, run)
+
+
+def add_cancel_step(state: State, task: Task, run: Run) -> None:
+    """Store the request as a step, whose position makes each replay stop at the same wait."""
+    own = steps.of(state, task)
+    own.cancel_token = (run.lease_token or 0) if task.status is PROCESSING else 0
+    step = Step(CANCEL, StepKind.CANCEL, state.now.wall_ms)
+    steps.add_ended(state, task, step, StepStatus.COMPLETED, None)
+    steps.announce(state, task, step)
+    cancel_open_steps(state, task)
+    if task.status is BLOCKED:
+        wait_for_children(state, task)
+    elif task.status is RETRYING:
+        transitions.make_ready(state, task)
+
+
+def wait_for_children(state: State, task: Task) -> None:
+    """Let a blocked task wait for its unfinished children, and for nothing else."""
+    still_open = steps.of(state, task).open_steps()
+    steps.block(state, task, [[step.name for step in still_open if step.task_id is not None]])
+
+
+def cancel_open_steps(state: State, task: Task) -> None:
+    """End the sleeps and the waits for dependencies now, and cancel the children soon.
+
+    A child's step stays open until the child ends, because it may still complete.
+    """
+    still_open = steps.of(state, task).open_steps()
+    steps.spend(state, len(still_open))
+    cancel_children(state, task, still_open, force=False)
+    for step in still_open:
+        if step.owner is not None:
+            steps.end(state, task, step, StepStatus.CANCELLED)
+
+
+def cancel_children(state: State, task: Task, among: Iterable[Step], *, force: bool) -> None:
+    """Have the children of these steps cancelled, as fast as the work budget allows."""
+    children = [step.task_id for step in among if step.task_id and not step.is_dependency]
+    if children:
+        cancellation = Cancellation(task.spec.namespace, task.id, force, children)
+        state.workflows.cancellations.append(cancellation)
+
+
+def force(state: State, task: Task) -> None:
+    """End a task and its descendants without running their handlers again."""
+    if task.spec.has_steps:
+        # Even a child that has ended may have descendants that are undoing their work.
+        own = steps.of(state, task).by_name
+        steps.spend(state, len(own))
+        cancel_children(state, task, own.values(), force=True)
+    if not task.status.is_final:
+        abort(state, task, TaskStatus.CANCELLED, None)
+
+
+def abort(state: State, task: Task, status: TaskStatus, error: str | None) -> None:
+    """End an unfinished task now. A run keeps its key and its limits until it has stopped."""
+    worker_id = None
+    if task.status is PROCESSING:
+        run = transitions.run_of(state, task)
+        worker_id = run.worker_id
+        assert worker_id is not None, "a running task must have a worker"
+        if task.spec.namespace_record.workers[worker_id].status is not LOST:
+            overruns.begin(state, task, run)
+        leases.take_back(state, task)
+    transitions.finish(state, task, status, worker_id, error=error)

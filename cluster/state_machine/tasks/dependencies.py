@@ -1,0 +1,147 @@
+"""Steps that the end of another task ends: dependencies and children.
+
+The step gets a copy of that task's outcome, so the task may be removed or retried afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workflows import Ending
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import (
+    DEPENDENCY_PREFIX,
+    STEPS_BYTES_MAX,
+    STEPS_FROM,
+    StepKind,
+    StepStatus,
+)
+from quorate.cluster.state_machine.tasks import cancellation, steps, transitions
+
+DELETED: Final = "deleted"
+ERROR_CHARACTERS_MAX: Final = 4_096  # Of the copy. The task itself keeps its whole error.
+SHARED_BYTES_MIN: Final = 200  # Sharing a smaller outcome would save no memory.
+
+
+def check(
+    state: State, news: Sequence[NewTask], are_new: Sequence[bool], visible: Patterns
+) -> Refused | None:
+    """Refuse new tasks unless their dependencies exist or come earlier. So there are no cycles."""
+    if state.machine_version < STEPS_FROM:
+        return too_early(state.machine_version, "depends_on", STEPS_FROM)
+    earlier: dict[str, None] = {}
+    for new, is_new in zip(news, are_new, strict=True):
+        for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
+            task = state.task(new.spec.namespace, task_id)
+            if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
+                return Refused(
+                    Refusal.DEPENDENCY_UNKNOWN,
+                    f"depends_on: task {task_id} is not known; a dependency must exist, "
+                    "or come earlier in the same batch",
+                )
+        earlier[new.id] = None
+    return None
+
+
+def bytes_needed(news: Iterable[NewTask]) -> int:
+    """About how much memory the steps of these tasks' dependencies will take."""
+    size = 0
+    for new in news:
+        if new.extras is not None and new.extras.depends_on:
+            size += sizes.RUN_BYTES + sizes.STEPS_BYTES + sizes.WAIT_BYTES
+            size += len(new.extras.depends_on) * (sizes.STEP_BYTES + sizes.DEPENDENCY_BYTES)
+    return size
+
+
+def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
+    """Let a blocked task wait for each dependency that has no step yet.
+
+    *replaced* has the task that a dependency stands for, if it was submitted as a duplicate.
+    """
+    own = steps.of(state, task)
+    added = []
+    for given in (task.extras or NO_EXTRAS).depends_on:
+        step = Step(DEPENDENCY_PREFIX + given, StepKind.TASK, state.now.wall_ms)
+        if step.name not in own.by_name:
+            step.task_id = replaced.get(given, given)
+            step.order = state.workflows.next_order()
+            steps.add_open(state, task, step)
+            added.append(step)
+    steps.spend(state, len(added))
+    for step in added:
+        ending = _earlier_ending(state, task, step.task_id or "")
+        if ending is not None:
+            copy_ending(state, task, step, ending)
+        if task.status is not BLOCKED:
+            return
+    steps.block(state, task, [[step.name for step in added]])
+
+
+def ending_of(state: State, task: Task) -> Ending:
+    """How *task* has ended. An unfinished task is being deleted."""
+    run = task.run
+    if run is None or not task.status.is_final:
+        return _deletion(state, task.spec.namespace, task.id)
+    if task.status is COMPLETED:
+        outcome = StepOutcome(payloads.read(run.result), run.result_content_type)
+    elif task.status is FAILED:
+        raised = [each[2] for each in run.exceptions if each[1] == run.lease_token]
+        error = (run.error or "")[:ERROR_CHARACTERS_MAX]
+        outcome = StepOutcome(None, None, error, raised[0] if raised else None)
+    else:
+        outcome = StepOutcome(None, None, f"task {task.id} {_verb(task.status)}")
+    newest = state.workflows.newest
+    return Ending(task.spec.namespace, task.id, task.status, outcome, task.sort_key, newest)
+
+
+def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
+    """End the open *step* of *task* as its child or dependency has ended. This may end *task*."""
+    outcome, status = ending.outcome, _step_status(ending.status)
+    size = steps.of(state, task).size + outcome_size(outcome)
+    if size > STEPS_BYTES_MAX and status is StepStatus.COMPLETED:
+        error = steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
+        steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
+        if not task.status.is_final:
+            cancellation.abort(state, task, FAILED, error)
+        return
+    if size > STEPS_BYTES_MAX:
+        outcome = StepOutcome(None, None, f"task {ending.task_id} {_verb(ending.status)}")
+
+    is_shared = step.is_dependency and outcome_size(outcome) >= SHARED_BYTES_MIN
+    steps.end(state, task, step, status, outcome, ending.key if is_shared else 0)
+    is_needed = step.is_dependency and not (task.extras or NO_EXTRAS).runs_anyway
+    if is_needed and status is not StepStatus.COMPLETED:
+        error = f"its dependency {ending.task_id} {_verb(ending.status)}"
+        transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
+
+
+def _earlier_ending(state: State, task: Task, dependency_id: str) -> Ending | None:
+    """How a dependency has ended; None if it has not. A younger task only reuses its id."""
+    dependency = state.task(task.spec.namespace, dependency_id)
+    if dependency is None or dependency.number >= task.number:
+        return _deletion(state, task.spec.namespace, dependency_id)
+    return ending_of(state, dependency) if dependency.status.is_final else None
+
+
+def _deletion(state: State, namespace: str, task_id: str) -> Ending:
+    outcome = StepOutcome(None, None, f"task {task_id} was deleted")
+    return Ending(namespace, task_id, DELETED, outcome, 0, state.workflows.newest)
+
+
+def _step_status(status: str) -> StepStatus:
+    if status == COMPLETED:
+        return StepStatus.COMPLETED
+    return StepStatus.FAILED if status in (FAILED, TaskStatus.EXPIRED) else StepStatus.CANCELLED
+
+
+def _verb(status: str) -> str:
+    return f"has {status}" if status in (FAILED, TaskStatus.EXPIRED) else f"was {status}"

@@ -1,0 +1,132 @@
+"""Retrying ended tasks and removing dead letters on request."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.tasks import Run, Task, is_dead_letter, steps_of
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import (
+    of_task,
+)
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.cluster.state_machine.tasks import (
+    dependencies,
+    exceptions,
+    leases,
+    outcomes,
+    step_retries,
+    steps,
+    suspects,
+    transitions,
+)
+from quorate.cluster.state_machine.tasks.commands import (
+    Accepted,
+    Removed,
+    RemoveDead,
+    Retry,
+)
+
+RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+
+
+@handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def retry(state: State, command: Retry) -> Accepted | Refused:
+    """Restart a failed, cancelled or expired task, as if it had just been submitted."""
+    task = state.task(command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if task.status not in RETRYABLE:
+        return Refused(
+            Refusal.NOT_RETRYABLE,
+            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is retried",
+            ("not_retryable", task.id, task.status),
+        )
+    if task.spec.is_child:
+        parent = (task.extras or NO_EXTRAS).parent
+        return Refused(
+            Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent {parent}"
+        )
+    own, name = steps_of(task), command.from_step
+    start = None if own is None or name is None else own.by_name.get(name)
+    if name is not None and start is None:
+        return Refused(Refusal.STEP_UNKNOWN, f"from: task {task.id} has no step {name!r}")
+
+    begin_anew(state, task, start)
+    return Accepted(task.id, task.status)
+
+
+def is_retryable(task: Task) -> bool:
+    """Whether `retry` would accept *task*."""
+    return task.status in RETRYABLE and not task.spec.is_child
+
+
+@handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
+    """Remove a dead letter permanently."""
+    task = state.task(command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if not is_dead_letter(task):
+        what = "a child" if task.spec.is_child else task.status
+        return Refused(
+            Refusal.NOT_REMOVABLE,
+            f"task {task.id} is {what}: only a dead letter is removed",
+            ("not_removable", task.id, task.status),
+        )
+
+    transitions.delete(state, task)
+    return Removed(task.id)
+
+
+def begin_anew(state: State, task: Task, start: Step | None = None) -> None:
+    """Return an ended task to its queue, as if it had just been submitted.
+
+    A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
+    """
+    run = transitions.run_of(state, task)
+    awaited: dict[str, str] = {}
+    if run.steps is not None:
+        awaited = step_retries.discard(state, task, run.steps, start)
+        steps.count_shared(state, task, users=0, unfinished=1)
+    state.bytes_ended -= sizes.task_bytes(task)
+    state.bytes_used -= sizes.ENDED_BYTES
+    _forget_attempts(state, run)
+    if not task.spec.has_steps:
+        _forget_work(state, task, run)
+    state.task_opened(task)
+    if not awaited:
+        transitions.make_ready(state, task)
+        return
+    if task.has_key:  # A dependency may need the key that the dead letter has held.
+        transitions.release_key(state, task)
+    transitions.move(state, task, BLOCKED)
+    state.happened("blocked", task)
+    dependencies.begin(state, task, awaited)
+
+
+def _forget_attempts(state: State, run: Run) -> None:
+    run.attempts = 0
+    suspects.forget_losses(run)
+    outcomes.forget_unstarted(state, run)
+    exceptions.forget(state, run)
+    run.cancel_requested = run.steps is not None and CANCEL in run.steps.by_name
+    transitions.set_error(state, run, None)
+    run.worker_id = None
+    run.started_at_ms = None
+    run.finished_at_ms = None
+
+
+def _forget_work(state: State, task: Task, run: Run) -> None:
+    state.bytes_used -= sizes.blob_bytes(run.progress)
+    run.progress = run.progress_content_type = None
+    state.bytes_used -= sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
+    run.output = run.logs = None
+    ttl_ms = task.spec.policy.ttl_ms
+    if ttl_ms is not None:
+        task.expires_at_ms = state.now.wall_ms + ttl_ms

@@ -1,0 +1,90 @@
+"""Copies a task's steps for readers and for leases, a page at a time."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.model import due_ms
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, outcome_size
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepCursor, StepKind, StepPage, StepView
+
+PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
+LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
+
+_NO_OUTCOME: Final = StepOutcome()
+_NO_RUN: Final = Run()
+_new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
+
+
+def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -> StepPage:
+    """The next page. It is empty if *after* comes from a node that is ahead of this one."""
+    run = task.run or _NO_RUN
+    own = run.steps or Steps(task.created.index - 1)
+    if after is not None and after.epoch < own.epoch:
+        after = None
+    following = StepCursor(own.epoch, 0) if after is None else after
+    views: list[StepView] = []
+    if following.epoch == own.epoch:
+        following = StepCursor(own.epoch, _collect(state, own, following.change, limit, views))
+    return StepPage(
+        task.spec.queue,
+        task.status,
+        payloads.read(run.progress),
+        run.progress_content_type,
+        tuple(views),
+        following.epoch == own.epoch and following.change < len(own.changes),
+        after,
+        following,
+        own.restarts,
+        tuple(own.discarded.items()) if after is None and own.discarded else (),
+    )
+
+
+def page_for(state: State, task: Task, own: Steps, worker_id: str | None) -> StepPage:
+    """The first page of the steps that a worker does not keep already."""
+    after = None
+    for reader, change in own.readers:
+        if reader == worker_id:
+            after = StepCursor(own.epoch, change)
+    return page_after(state, task, after, LEASE_STEPS_MAX)
+
+
+def _collect(state: State, own: Steps, change: int, limit: int, views: list[StepView]) -> int:
+    """Append the steps after *change* to *views*. Return the last change that they cover."""
+    size = 0
+    while change < len(own.changes) and len(views) < limit:
+        step = own.changes[change]
+        if step.changed == change + 1:
+            size += len(step.name) + outcome_size(step.outcome)
+            if views and size > PAGE_BYTES_MAX:
+                break
+            views.append(_view(step, state.calendar_offset_ms))
+        change += 1
+    return change
+
+
+def _view(step: Step, offset_ms: int) -> StepView:
+    outcome = step.outcome or _NO_OUTCOME
+    until_ms = None
+    if step.kind is StepKind.SLEEP:
+        until_ms = due_ms(step.order) + (0 if step.is_dated else offset_ms)
+    values = (
+        step.name,
+        step.kind,
+        step.status,
+        step.added,
+        step.position or None,
+        payloads.read(outcome.result),
+        outcome.content_type,
+        outcome.error,
+        outcome.exception,
+        step.task_id,
+        until_ms,
+        step.created_ms + offset_ms,
+        None if step.finished_ms is None else step.finished_ms + offset_ms,
+        step.code_version,
+    )
+    return _new(StepView, values)

@@ -1,0 +1,220 @@
+"""Adds, ends and discards steps, and blocks and wakes the tasks that wait for them.
+
+Every kind of step goes through these functions, which keep the indexes and the memory count right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.model import FINAL, SCHEDULED
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.workflows import SharedOutcome
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN, StepStatus
+from quorate.cluster.state_machine.tasks import transitions
+
+STEPS_A_UNIT: Final = 10  # Changing one task takes about as long as changing this many steps.
+_FIRST_LIST: Final[tuple[int, ...]] = (0,)
+
+
+def of(state: State, task: Task) -> Steps:
+    """The steps of *task*. The record is created if necessary."""
+    run = task.run or transitions.run_of(state, task)
+    if run.steps is None:
+        run.steps = Steps(state.now.index)
+        grow(state, task, run.steps, sizes.STEPS_BYTES)
+    return run.steps
+
+
+def grow(state: State, task: Task, own: Steps, size: int) -> None:
+    """Count *size* more bytes of memory for the steps of *task*."""
+    own.memory += size
+    state.bytes_used += size
+    if task.status in FINAL:
+        state.bytes_ended += size
+
+
+def add_open(state: State, task: Task, step: Step) -> None:
+    """Add a step that ends later."""
+    own = of(state, task)
+    _append(own, step)
+    _count(state, task, own, step, 1)
+    state.workflows.watch(task, step)
+
+
+def add_ended(
+    state: State, task: Task, step: Step, status: StepStatus, outcome: StepOutcome | None
+) -> None:
+    """Add a step that has ended already."""
+    own = of(state, task)
+    _append(own, step)
+    _close(state, task, own, step, status, outcome)
+
+
+def end(
+    state: State,
+    task: Task,
+    step: Step,
+    status: StepStatus,
+    outcome: StepOutcome | None = None,
+    shared: int = 0,
+) -> None:
+    """End an open step. *shared* is the key of an outcome that other tasks may have too."""
+    own = of(state, task)
+    state.workflows.unwatch(step)
+    _count(state, task, own, step, -1)
+    own.changes.append(step)
+    step.changed = len(own.changes)
+    step.shared = shared
+    _close(state, task, own, step, status, outcome)
+
+
+def announce(state: State, task: Task, step: Step) -> None:
+    """Add the event for a step that was added or ended, and wake the task if it waited for that."""
+    if task.status in FINAL:
+        return
+    state.happened("step", task, error=step.name)
+    wait = of(state, task).wait
+    if wait is not None and wait.is_ended_by(step.name):
+        wake(state, task)
+
+
+def discard(state: State, task: Task, discarded: list[Step]) -> None:
+    """Remove steps. Readers must then start from the beginning."""
+    own = of(state, task)
+    spend(state, len(own.by_name))
+    for step in discarded:
+        state.workflows.unwatch(step)
+        _count(state, task, own, step, -1)
+        del own.by_name[step.name]
+    readers = len(own.readers)
+    own.renumber(state.now.index)
+    grow(state, task, own, -sizes.READER_BYTES * readers)
+
+
+def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
+    """Let a blocked task wait until all steps of one list have ended. That may be now."""
+    own = of(state, task)
+    stop_waiting(state, task)
+    lists: dict[str, list[int]] = {}
+    missing = [0] * len(until)
+    memory = sizes.WAIT_BYTES
+    for number, names in enumerate(until):
+        for name in names:
+            step = own.by_name.get(name)
+            if step is None or step.status is OPEN:
+                lists.setdefault(name if step is None else step.name, []).append(number)
+                missing[number] += 1
+                memory += sizes.AWAITED_BYTES + (sizes.text_bytes(name) if step is None else 0)
+    if 0 in missing or not missing:
+        wake(state, task)
+        return
+    packed = {name: _FIRST_LIST if each == [0] else tuple(each) for name, each in lists.items()}
+    own.wait = Wait(packed, missing, memory)
+    grow(state, task, own, memory)
+
+
+def stop_waiting(state: State, task: Task) -> None:
+    """Forget what *task* waits for. The caller must change its status, or block it again."""
+    own = of(state, task)
+    if own.wait is not None:
+        grow(state, task, own, -own.wait.memory)
+        own.wait = None
+
+
+def wake(state: State, task: Task) -> None:
+    """End the wait of a blocked task. A dependant may still have to wait for its delay."""
+    stop_waiting(state, task)
+    now_ms = due_ms = state.now.wall_ms
+    if not task.spec.has_steps:
+        if calendar.was_early(task):
+            due_ms = max(now_ms, calendar.run_at_ms(state, task) or 0)
+        ttl_ms = task.spec.policy.ttl_ms
+        if ttl_ms is not None:
+            task.expires_at_ms = due_ms + ttl_ms
+    if due_ms > now_ms:
+        transitions.move(state, task, SCHEDULED)
+        state.happened("scheduled", task)
+    else:
+        transitions.make_ready(state, task)
+
+
+def count_shared(state: State, task: Task, *, users: int, unfinished: int) -> None:
+    """Tell the shared outcomes of *task* that it has ended, is retried or is removed."""
+    own = of(state, task)
+    if own.shared:
+        spend(state, len(own.by_name))
+        for step in own.by_name.values():
+            if step.shared:
+                _share(state, step, users, unfinished)
+
+
+def spend(state: State, count: int) -> None:
+    """Charge the entry's work budget for *count* steps. A timer takes the last unit itself."""
+    state.units_left = max(state.units_left - count // STEPS_A_UNIT, min(state.units_left, 1))
+
+
+def full_error(what: str, amount: int, limit: int) -> str:
+    """The error of a task that has exceeded a limit of its steps."""
+    return (
+        f"steps_full: the task would have {amount:,} {what}, the limit is {limit:,}; "
+        "use restart to go on without the earlier steps"
+    )
+
+
+def _append(own: Steps, step: Step) -> None:
+    own.by_name[step.name] = step
+    own.changes.append(step)
+    step.added = step.changed = len(own.changes)
+
+
+def _close(
+    state: State,
+    task: Task,
+    own: Steps,
+    step: Step,
+    status: StepStatus,
+    outcome: StepOutcome | None,
+) -> None:
+    own.ended += 1
+    step.position = own.ended
+    step.status = status
+    step.outcome = outcome
+    step.finished_ms = state.now.wall_ms
+    _count(state, task, own, step, 1)
+
+
+def _count(state: State, task: Task, own: Steps, step: Step, sign: int) -> None:
+    own.count(step, sign)
+    grow(state, task, own, sign * sizes.step_bytes(step))
+    if step.shared:
+        _share(state, step, sign, 0 if task.status in FINAL else sign)
+
+
+def _share(state: State, step: Step, users: int, unfinished: int) -> None:
+    assert step.outcome is not None, "a step can only share an outcome that it has"
+    table = state.workflows.shared
+    shared = table.get(step.shared)
+    if shared is None:
+        shared = table[step.shared] = SharedOutcome(step.outcome)
+    else:
+        _count_outcome(state, shared, -1)
+    step.outcome = shared.outcome
+    shared.users += users
+    shared.unfinished += unfinished
+    if shared.users:
+        _count_outcome(state, shared, 1)
+    else:
+        del table[step.shared]
+
+
+def _count_outcome(state: State, shared: SharedOutcome, sign: int) -> None:
+    size = sign * sizes.shared_bytes(shared)
+    state.bytes_used += size
+    if not shared.unfinished:
+        state.bytes_ended += size

@@ -1,0 +1,1 @@
+"""What workers and clients do with steps, and what follows when a task ends."""

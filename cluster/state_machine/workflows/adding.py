@@ -1,0 +1,198 @@
+"""Adds the steps that a worker sends: saved functions, sleeps and children."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.descriptions import task_fields
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import FAILED, PAYLOAD_BYTES_MAX, due_key
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import (
+    ANCESTORS_MAX,
+    CANCEL,
+    OPEN,
+    STEPS_BYTES_MAX,
+    STEPS_FROM,
+    STEPS_MAX,
+    StepKind,
+    StepStatus,
+)
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    dependencies,
+    leases,
+    outcomes,
+    steps,
+    transitions,
+)
+from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.workflows import children, runs
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+
+
+def _described(command: AddSteps) -> dict[str, Any]:
+    return {
+        "task_id": command.task_id,
+        "lease_token": command.lease_token,
+        "steps": [new.name for new in command.steps],
+        "tasks": [task_fields(task) for task in command.tasks],
+        "namespace": command.namespace,
+    }
+
+
+def _scope(command: AddSteps) -> Scope:
+    return of_task(command) + new_tasks(command) if command.tasks else of_task(command)
+
+
+@handles(
+    AddSteps,
+    code=44,
+    since=STEPS_FROM,
+    traffic=UPKEEP,
+    scope=_scope,
+    describe=_described,
+    is_signed=False,
+)
+def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
+    """Add the new steps, unless a newer lease has superseded the token.
+
+    Refused: TOO_LARGE, CLUSTER_FULL, and for a child ID_CONFLICT and DEPENDENCY_UNKNOWN.
+    """
+    task = runs.find(state, command.namespace, command.task_id)
+    if not isinstance(task, Task):
+        return task
+    if not leases.is_current(task, command.lease_token):
+        return leases.lost(task, command.lease_token)
+
+    run = transitions.run_of(state, task)
+    news = _unknown(run.steps, command.steps)
+    if news:
+        given = [command.tasks[new.task] for new in news if new.task is not None]
+        if refused := _refusal(state, command, news, given):
+            return refused
+        ancestors = children.lineage(state, task) if given else []
+        if error := _excess(run.steps, news, len(ancestors)):
+            cancellation.abort(state, task, FAILED, error)
+            return Accepted(task.id, task.status)
+        _add(state, task, command, news, ancestors)
+    cancelled = _cancel(state, task, [new.name for new in command.steps if new.cancel])
+    outcomes.hear_owner(state, task, run)
+    return Accepted(task.id, task.status, not (news or cancelled))
+
+
+def _unknown(own: Steps | None, given: tuple[NewStep, ...]) -> list[NewStep]:
+    news: dict[str, NewStep] = {}
+    for new in given:
+        if own is None or new.name not in own.by_name:
+            news.setdefault(new.name, new)
+    return list(news.values())
+
+
+def _size(new: NewStep) -> int:
+    size = payloads.size_of(new.result) + payloads.size_of(new.exception)
+    return size + len(new.name) + len(new.error or "")
+
+
+def _refusal(
+    state: State, command: AddSteps, news: list[NewStep], given: list[NewTask]
+) -> Refused | None:
+    need = 0
+    for new in news:
+        size = max(payloads.size_of(new.result), len(new.error or ""))
+        if size > PAYLOAD_BYTES_MAX:
+            return outcomes.too_large(f"step {new.name!r}", command.task_id, size)
+        need += sizes.STEP_BYTES + _size(new)
+    if given:
+        if refused := children.check(state, command.namespace, given, command.visible):
+            return refused
+        need += sum(map(sizes.new_task_bytes, given)) + dependencies.bytes_needed(given)
+    return quota.refuse_steps(state, need, "the steps need")
+
+
+def _excess(own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:
+    """The task's error, if *news* exceed a limit."""
+    count = len(news) + (0 if own is None else len(own.by_name))
+    if count > STEPS_MAX:
+        return steps.full_error("steps", count, STEPS_MAX)
+    size = sum([_size(new) for new in news]) + (0 if own is None else own.size)
+    if size > STEPS_BYTES_MAX:
+        return steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
+    if ancestors > ANCESTORS_MAX:
+        return (
+            f"steps_full: a child would have {ancestors} ancestors, the limit is {ANCESTORS_MAX}; "
+            "use restart instead of recursion"
+        )
+    return None
+
+
+def _add(
+    state: State, task: Task, command: AddSteps, news: list[NewStep], ancestors: list[Task]
+) -> None:
+    run = transitions.run_of(state, task)
+    own = runs.advance(state, task, run)
+    runs.reset_attempts(state, run)
+    leases.restart_timeout(state, task, run)
+    is_too_late = _has_missed_cancellation(own, command)
+    if not (command.continues or is_too_late or all(new.cancel for new in news)):
+        own.horizon = own.ended
+    wanted: list[tuple[Step, NewTask]] = []
+    for new in news:
+        step = _step(state, new)
+        step.after, step.code_version = own.horizon, run.code_version
+        if new.cancel or (is_too_late and step.kind is not StepKind.FUNCTION):
+            steps.add_ended(state, task, step, StepStatus.CANCELLED, None)
+        elif new.task is not None:
+            wanted.append((step, command.tasks[new.task]))
+            continue
+        elif step.kind is StepKind.SLEEP:
+            steps.add_open(state, task, step)
+        elif new.error is None:
+            outcome = StepOutcome(new.result, command.content_type)
+            steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
+        else:
+            outcome = StepOutcome(None, None, new.error, new.exception)
+            steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
+        steps.announce(state, task, step)
+    if wanted:
+        children.add(state, ancestors, wanted)
+
+
+def _has_missed_cancellation(own: Steps, command: AddSteps) -> bool:
+    """Whether the handler decided on the steps before it knew that the task is cancelled."""
+    if own.cancel_token != command.lease_token:
+        return False
+    cursor = command.cursor
+    return cursor is None or cursor[0] != own.epoch or cursor[1] < own.by_name[CANCEL].changed
+
+
+def _step(state: State, new: NewStep) -> Step:
+    now_ms = state.now.wall_ms
+    end_ms = new.until_ms if new.sleep_ms is None else now_ms + new.sleep_ms
+    if end_ms is None:
+        return Step(new.name, StepKind.FUNCTION if new.task is None else StepKind.TASK, now_ms)
+    step = Step(new.name, StepKind.SLEEP, now_ms)
+    step.order = due_key(end_ms, state.workflows.next_order())
+    step.is_dated = new.sleep_ms is None
+    return step
+
+
+def _cancel(state: State, task: Task, names: list[str]) -> int:
+    """End those of the named steps that are open, and cancel their children. Return how many."""
+    cancelled = []
+    for name in names:
+        step = steps.of(state, task).by_name[name]
+        if step.status is OPEN:
+            steps.end(state, task, step, StepStatus.CANCELLED)
+            steps.announce(state, task, step)
+            cancelled.append(step)
+    cancellation.cancel_children(state, task, cancelled, force=False)
+    return len(cancelled)

@@ -1,0 +1,97 @@
+"""Creates the child tasks of steps."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
+    NO_EXTRAS,
+    NewTask,
+    TaskSpec,
+    as_child,
+)
+from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome
+from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepStatus
+from quorate.cluster.state_machine.tasks import dependencies, steps, submissions
+
+
+def parent_of(state: State, task: Task) -> Task | None:
+    """The parent, if it still exists. A younger task only reuses its id."""
+    parent_id = (task.extras or NO_EXTRAS).parent
+    parent = None if parent_id is None else state.task(task.spec.namespace, parent_id)
+    return parent if parent is not None and parent.number < task.number else None
+
+
+def lineage(state: State, task: Task) -> list[Task]:
+    """*task*, its parent, and so on."""
+    found = [task]
+    while (parent := parent_of(state, found[-1])) is not None:
+        found.append(parent)
+    return found
+
+
+def check(state: State, namespace: str, given: list[NewTask], visible: Patterns) -> Refused | None:
+    """Refuse children whose ids are in use, or whose dependencies do not exist."""
+    ids: dict[str, None] = {}
+    for new in given:
+        if new.id in ids or state.task(namespace, new.id) is not None:
+            return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
+        ids[new.id] = None
+    return dependencies.check(state, given, [True] * len(given), visible)
+
+
+def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]]) -> None:
+    """Add each step with its child to the first of *ancestors*. No limit of a queue applies."""
+    parent = ancestors[0]
+    news = state.type_options.apply(_inheriting(parent, wanted))
+    accepted = []
+    for (step, _), new in zip(wanted, news, strict=True):
+        error = _deadlock(ancestors, new)
+        if error is None:
+            step.task_id = new.id
+            steps.add_open(state, parent, step)
+            accepted.append(new)
+        else:
+            steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(None, None, error))
+        steps.announce(state, parent, step)
+    submissions.add_unchecked(state, accepted)
+
+
+def _inheriting(parent: Task, wanted: list[tuple[Step, NewTask]]) -> tuple[NewTask, ...]:
+    """The children, with what they inherit and the names of their parent and their steps."""
+    traceparent = (parent.extras or NO_EXTRAS).traceparent
+    given = spec = None
+    news = []
+    for step, new in wanted:
+        if spec is None or new.spec is not given:
+            given, spec = new.spec, _child_spec(parent.spec, new.spec)
+        extras = as_child(new.extras or NO_EXTRAS, parent.id, step.name, traceparent)
+        news.append(NewTask(new.id, new.payload, spec, new.delay_ms, new.run_at_ms, extras))
+    return tuple(news)
+
+
+def _child_spec(parent: SharedSpec, spec: TaskSpec) -> TaskSpec:
+    return spec._replace(
+        namespace=parent.namespace,
+        priority=parent.priority if spec.left_out & LEFT_OUT_BITS["priority"] else spec.priority,
+        tenant=parent.tenant if spec.tenant is None else spec.tenant,
+        holds_key=False,
+        is_child=True,
+    )
+
+
+def _deadlock(ancestors: list[Task], new: NewTask) -> str | None:
+    """The error of a child that would wait for a task that waits for the child."""
+    extras = new.extras or NO_EXTRAS
+    for each in ancestors:
+        if extras.key is not None and (key_of(each), each.spec.queue) == (
+            extras.key,
+            new.spec.queue,
+        ):
+            return f"the child could never start: its ancestor {each.id} has the key {extras.key!r}"
+        if each.id in extras.depends_on:
+            return f"the child could never start: it depends on its ancestor {each.id}"
+    return None

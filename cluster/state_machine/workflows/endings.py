@@ -1,0 +1,120 @@
+"""What follows when a task or a sleep ends.
+
+Every way in which a task can end leads to `task_ended`, so no waiting task is forgotten. Work that
+can affect many tasks is left to timers, which keep to the work budget of each log entry.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.model import due_ms
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN, StepStatus
+from quorate.cluster.state_machine.tasks import cancellation, dependencies, steps
+from quorate.cluster.state_machine.workflows import children, notifications
+
+
+def task_ended(state: State, task: Task) -> None:
+    """Close the task's own steps, and tell its parent, its dependants and its notification."""
+    spec, workflows = task.spec, state.workflows
+    if task.run is not None and task.run.steps is not None:
+        steps.stop_waiting(state, task)
+        steps.count_shared(state, task, users=0, unfinished=-1)
+        cancellation.cancel_open_steps(state, task)
+    if workflows.dependants and (spec.namespace, task.id) in workflows.dependants:
+        workflows.endings.append(dependencies.ending_of(state, task))
+    if spec.is_child:
+        _tell_parent(state, task)
+    if spec.notify is not None and task.status in spec.notify.on:
+        notifications.submit(state, task, spec.notify)
+
+
+def steps_removed(state: State, task: Task) -> None:
+    """Release what the steps of a removed task share with other tasks."""
+    steps.spend(state, len(steps.of(state, task).by_name))
+    steps.count_shared(state, task, users=-1, unfinished=0)
+
+
+def _tell_parent(state: State, child: Task) -> None:
+    parent = children.parent_of(state, child)
+    if parent is None:
+        return
+    step = steps.of(state, parent).by_name.get((child.extras or NO_EXTRAS).step or "")
+    if step is not None and step.task_id == child.id and step.status is OPEN:
+        dependencies.copy_ending(state, parent, step, dependencies.ending_of(state, child))
+        steps.announce(state, parent, step)
+
+
+def next_follow_up_ms(state: State) -> int | None:
+    """The current cluster time, if dependants or children must still learn of an end."""
+    workflows = state.workflows
+    return state.now.cluster_ms if workflows.endings or workflows.cancellations else None
+
+
+def follow_up(state: State) -> bool:
+    """Cancel one child, or end one step of a dependant. Return False if there is none."""
+    if state.workflows.cancellations:
+        _cancel_child(state)
+    elif state.workflows.endings:
+        _tell_dependant(state)
+    else:
+        return False
+    steps.spend(state, steps.STEPS_A_UNIT)  # It has changed a step as well as a task.
+    return True
+
+
+def _cancel_child(state: State) -> None:
+    first = state.workflows.cancellations[0]
+    child = state.task(first.namespace, first.children.pop())
+    if not first.children:
+        state.workflows.cancellations.popleft()
+    if child is None or (child.extras or NO_EXTRAS).parent != first.parent:
+        return
+    if first.force:
+        cancellation.force(state, child)
+    elif cancellation.is_cancellable(child):
+        cancellation.request(state, child)
+
+
+def _tell_dependant(state: State) -> None:
+    ending = state.workflows.endings[0]
+    waiting = state.workflows.dependants.get((ending.namespace, ending.task_id))
+    step = None if waiting is None else waiting.first
+    if step is None or step.order > ending.order_max:
+        state.workflows.endings.popleft()
+        return
+    task = step.owner
+    assert task is not None, "a step in an index must name its task"
+    dependencies.copy_ending(state, task, step, ending)
+    steps.announce(state, task, step)
+
+
+def next_sleep_ms(state: State) -> int | None:
+    """The wall time at which the next sleep ends."""
+    step = _next_sleep(state)
+    return None if step is None else _end_ms(state, step)
+
+
+def end_sleep(state: State) -> bool:
+    """End the sleep that is due first. Return False if none is due."""
+    step = _next_sleep(state)
+    if step is None or _end_ms(state, step) > state.now.wall_ms:
+        return False
+    task = step.owner
+    assert task is not None, "a step in an index must name its task"
+    steps.end(state, task, step, StepStatus.COMPLETED)
+    steps.announce(state, task, step)
+    return True
+
+
+def _next_sleep(state: State) -> Step | None:
+    step, dated = state.workflows.sleeps.first, state.workflows.dated.first
+    if step is None or dated is None:
+        return step or dated
+    return dated if _end_ms(state, dated) < _end_ms(state, step) else step
+
+
+def _end_ms(state: State, step: Step) -> int:
+    return due_ms(step.order) - (state.calendar_offset_ms if step.is_dated else 0)

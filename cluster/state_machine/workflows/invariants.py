@@ -1,0 +1,100 @@
+"""The invariants of steps, each checked by a full scan. For tests only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+
+from quorate.cluster.state_machine.model import BLOCKED
+from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN
+from quorate.cluster.state_machine.tasks import cancellation
+from quorate.cluster.state_machine.workflows import children
+
+
+def check(state: State) -> Iterator[str]:
+    """Yield a message for each violated invariant."""
+    owners = []
+    for task in state.all_tasks():
+        own = steps_of(task)
+        if (task.status is BLOCKED) != (own is not None and own.wait is not None):
+            yield f"task {task.id} is {task.status}, but only blocked tasks wait for steps"
+        if own is not None:
+            owners.append((task, own))
+            yield from _counts(task, own)
+            yield from _wait(task, own)
+    yield from _open_steps(state, owners)
+    yield from _shared(state, owners)
+    yield from _orphans(state)
+
+
+def _counts(task: Task, own: Steps) -> Iterator[str]:
+    expected = Steps(0)
+    changes = {}
+    for step in own.by_name.values():
+        expected.count(step, 1)
+        changes[step.added] = changes[step.changed] = step
+    counted = attrgetter("open", "failed", "cancelled", "shared", "size")
+    if counted(own) != counted(expected) or own.memory != sizes.steps_bytes(own):
+        yield f"task {task.id}: the counts of its steps are wrong"
+    if changes != dict(enumerate(own.changes, start=1)):
+        yield f"task {task.id}: the list of changes does not match its steps"
+
+
+def _wait(task: Task, own: Steps) -> Iterator[str]:
+    """A blocked task waits only for steps that have not ended, and for one in each list."""
+    if own.wait is None:
+        return
+    missing = [0] * len(own.wait.missing)
+    for name, lists in own.wait.lists.items():
+        for number in lists:
+            missing[number] += name not in own.by_name or own.by_name[name].status is OPEN
+    if missing != own.wait.missing or 0 in missing:
+        yield f"task {task.id} waits for steps that have ended"
+
+
+def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
+    """Something will end each open step."""
+    workflows = state.workflows
+    indexes = (workflows.sleeps, workflows.dated, *workflows.dependants.values())
+    indexed = {step: step.owner for index in indexes for step in index}
+    ending = {(each.namespace, each.task_id): each.order_max for each in workflows.endings}
+    expected = {}
+    for task, own in owners:
+        for step in own.open_steps():
+            if step.task_id is None or step.is_dependency:
+                expected[step] = task
+            key = task.spec.namespace, step.task_id or task.id
+            other = state.task(*key)
+            if (other is None or other.status.is_final) and step.order > ending.get(key, -1):
+                yield f"task {task.id}: step {step.name} is open, but task {key[1]} has ended"
+    if indexed != expected:
+        yield "the indexes of sleeps and dependants do not match the open steps"
+
+
+def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
+    expected: dict[int, tuple[int, int]] = {}
+    for task, own in owners:
+        for step in (step for step in own.by_name.values() if step.shared):
+            users, unfinished = expected.get(step.shared, (0, 0))
+            expected[step.shared] = users + 1, unfinished + (not task.status.is_final)
+    shared = state.workflows.shared
+    if expected != {key: (each.users, each.unfinished) for key, each in shared.items()}:
+        yield "the shared outcomes do not match the steps"
+
+
+def _orphans(state: State) -> Iterator[str]:
+    """A child that no unfinished parent waits for is being cancelled."""
+    doomed = {id_: None for each in state.workflows.cancellations for id_ in each.children}
+    for task in state.all_tasks():
+        if not task.spec.is_child or not cancellation.is_cancellable(task) or task.id in doomed:
+            continue
+        parent = children.parent_of(state, task)
+        own = None if parent is None or parent.status.is_final else steps_of(parent)
+        step = own and own.by_name.get((task.extras or NO_EXTRAS).step or "")
+        if not step or step.task_id != task.id or step.status is not OPEN:
+            yield f"child {task.id} is {task.status}, but no parent waits for it"

@@ -1,0 +1,80 @@
+"""Notifications: the task that `notify` submits, in the log entry in which another task ends."""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Final
+
+from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_QUEUE,
+    LEFT_OUT_BITS,
+    NO_EXTRAS,
+    Extras,
+    NewTask,
+    Notify,
+    TaskSpec,
+)
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import steps, submissions, transitions
+
+RESULT_BYTES_MAX: Final = 64 << 10  # A larger result is left out.
+ERROR_CHARACTERS_MAX: Final = 16 << 10
+
+# The type's own `notify` does not apply, or notifications could cause each other for ever.
+_LEFT_OUT: Final = sum(LEFT_OUT_BITS.values()) - LEFT_OUT_BITS["notify"]
+_DAY_MS: Final = 86_400_000
+
+
+def submit(state: State, task: Task, notify: Notify) -> None:
+    """Submit the notification for a task that has just ended. It is never refused."""
+    run, extras = transitions.run_of(state, task), task.extras or NO_EXTRAS
+    members = {
+        "id": task.id,
+        "type": task.spec.type,
+        "queue": task.spec.queue,
+        "status": task.status.value,
+        "error": run.error and run.error[:ERROR_CHARACTERS_MAX],
+        "meta": dict(extras.meta or task.spec.meta),
+        "finished_at": _timestamp(calendar.date_ms(state, state.now.wall_ms)),
+    }
+    if payloads.size_of(run.result) > RESULT_BYTES_MAX:
+        payload, content_type = payloads.of_members(members)
+    else:
+        payload, content_type = payloads.nested(
+            members, "result", run.result, run.result_content_type
+        )
+    spec = TaskSpec(
+        notify.type,
+        content_type,
+        queue=notify.queue or DEFAULT_QUEUE,
+        namespace=task.spec.namespace,
+        left_out=_LEFT_OUT - (LEFT_OUT_BITS["queue"] if notify.queue else 0),
+    )
+    given = Extras(traceparent=extras.traceparent, origin=task.id)
+    new = NewTask(_unused_id(state, task), payload, spec, extras=given)
+    submissions.add_unchecked(state, state.type_options.apply((new,)))
+    steps.spend(state, 3 * steps.STEPS_A_UNIT)
+
+
+def _unused_id(state: State, task: Task) -> str:
+    """A UUIDv7 that is the same on every node."""
+    time = f"{calendar.date_ms(state, state.now.wall_ms) % (1 << 48):012x}"
+    task_id = task.id
+    while state.task(task.spec.namespace, task_id) is not None:
+        rest = blake2b(f"{task_id} {task.sort_key}".encode(), digest_size=9).hexdigest()
+        task_id = f"{time[:8]}-{time[8:]}-7{rest[:3]}-8{rest[3:6]}-{rest[6:]}"
+    return task_id
+
+
+def _timestamp(unix_ms: int) -> str:
+    """The time in RFC 3339, like all times of the API. The state machine has no `datetime`."""
+    days, ms = divmod(unix_ms, _DAY_MS)
+    # Years that begin in March end with their leap day, and repeat every 400 years.
+    centuries, rest = divmod(4 * (days + 719_468) + 3, 146_097)
+    years, rest = divmod(rest | 3, 1_461)
+    months, rest = divmod(5 * (rest // 4) + 2, 153)
+    year, month = divmod((100 * centuries + years) * 12 + months + 2, 12)
+    clock = f"{ms // 3_600_000:02}:{ms // 60_000 % 60:02}:{ms // 1_000 % 60:02}.{ms % 1_000:03}"
+    return f"{year:04}-{month + 1:02}-{rest // 5 + 1:02}T{clock}Z"

@@ -1,0 +1,202 @@
+"""The runs of tasks with steps: how a task becomes one, and how it is suspended and restarted."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import BLOCKED, PAYLOAD_BYTES_MAX, PENDING, TaskStatus
+from quorate.cluster.state_machine.new_task import with_steps
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import of_task
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import (
+    CANCEL,
+    SIGNAL_PREFIX,
+    STEPS_FROM,
+    StepKind,
+    signal_step,
+)
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    exceptions,
+    leases,
+    outcomes,
+    overruns,
+    steps,
+    suspects,
+    transitions,
+)
+from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
+
+READERS_MAX: Final = 16  # For this many workers, a task remembers which of its steps they keep.
+
+
+def find(state: State, namespace: str, task_id: str) -> Task | Refused:
+    """The task that a command about steps names."""
+    if state.machine_version < STEPS_FROM:
+        return too_early(state.machine_version, "a step", STEPS_FROM)
+    return state.task(namespace, task_id) or leases.unknown(task_id)
+
+
+def advance(state: State, task: Task, run: Run) -> Steps:
+    """Note that the handler of a running task uses steps, and has come further. Return them."""
+    if not task.spec.has_steps:
+        size = sizes.task_bytes(task)
+        task.expires_at_ms = None
+        state.bytes_used += sizes.task_bytes(task) - size
+        quota.change_spec(state, task, with_steps(task.spec.plain))
+        if run.cancel_requested:
+            cancellation.add_cancel_step(state, task, run)
+    suspects.acquit(state, task, run)
+    if run.unstarted_by:
+        outcomes.forget_unstarted(state, run)
+        transitions.set_error(state, run, None)
+    return steps.of(state, task)
+
+
+def reset_attempts(state: State, run: Run) -> None:
+    """Give the next step all the task's attempts."""
+    run.attempts = 0
+    if run.error is not None:
+        transitions.set_error(state, run, None)
+    if run.exceptions:
+        exceptions.forget(state, run)
+
+
+def _described(command: Suspend) -> dict[str, Any]:
+    return {
+        "task_id": command.task_id,
+        "lease_token": command.lease_token,
+        "until": f"{sum(map(len, command.until))} steps in {len(command.until)} lists",
+        "namespace": command.namespace,
+    }
+
+
+@handles(
+    Suspend,
+    code=45,
+    since=STEPS_FROM,
+    traffic=UPKEEP,
+    scope=of_task,
+    describe=_described,
+    is_signed=False,
+)
+def suspend(state: State, command: Suspend) -> Accepted | Refused:
+    """Block the task, unless a newer lease has superseded the token.
+
+    Refused: STEP_UNKNOWN for a name that is neither a step's nor a signal's. The lease goes on.
+    """
+    task = _ending_run(state, command.namespace, command.task_id, command.lease_token)
+    if not isinstance(task, Task):
+        return task
+    run = transitions.run_of(state, task)
+    known = {} if run.steps is None else run.steps.by_name
+    for names in command.until:
+        for name in names:
+            if name not in known and not name.startswith(SIGNAL_PREFIX):
+                return Refused(Refusal.STEP_UNKNOWN, f"until: task {task.id} has no step {name!r}")
+
+    own = advance(state, task, run)
+    worker_id = outcomes.end_run(state, task, run)
+    run.worker_id = None
+    transitions.move(state, task, BLOCKED)
+    state.happened("blocked", task, worker_id, run.attempts + 1)
+    _note_reader(state, task, own, worker_id or "", command.cursor)
+    if own.cancel_token == command.lease_token and own.horizon < own.by_name[CANCEL].position:
+        cancellation.wait_for_children(state, task)  # The handler has not reacted to it yet.
+    else:
+        steps.block(state, task, command.until)
+    return Accepted(task.id, task.status)
+
+
+@handles(
+    Restart,
+    code=46,
+    since=STEPS_FROM,
+    traffic=UPKEEP,
+    scope=of_task,
+    describe=all_fields,
+    is_signed=False,
+)
+def restart(state: State, command: Restart) -> Accepted | Refused:
+    """Discard the steps and queue the task, unless a newer lease has superseded the token."""
+    task = _ending_run(state, command.namespace, command.task_id, command.lease_token)
+    if not isinstance(task, Task):
+        return task
+    run, checkpoint = transitions.run_of(state, task), command.checkpoint
+    if payloads.size_of(checkpoint) > PAYLOAD_BYTES_MAX:
+        return outcomes.too_large("checkpoint", task.id, payloads.size_of(checkpoint))
+    grown = sizes.blob_bytes(checkpoint) - sizes.blob_bytes(run.progress)
+    if refused := quota.refuse_steps(state, grown, "the checkpoint needs"):
+        return refused
+
+    own = advance(state, task, run)
+    worker_id = outcomes.end_run(state, task, run)
+    if own.has_restarted_cancelled:  # Otherwise a loop that never waits could not be cancelled.
+        transitions.finish(state, task, TaskStatus.CANCELLED, worker_id)
+        return Accepted(task.id, task.status)
+    own.has_restarted_cancelled = run.cancel_requested
+    state.bytes_used += grown
+    run.progress = checkpoint
+    run.progress_content_type = None if checkpoint is None else command.content_type
+    _start_over(state, task, own, dict(command.read))
+    attempt = run.attempts + 1
+    reset_attempts(state, run)
+    run.worker_id = None
+    transitions.move(state, task, PENDING, transitions.next_sort_key(state, task.spec.priority))
+    state.happened("restarted", task, worker_id, attempt)
+    return Accepted(task.id, task.status)
+
+
+def _ending_run(
+    state: State, namespace: str, task_id: str, token: int
+) -> Task | Accepted | Refused:
+    """The task that runs under *token*, or else the reply."""
+    overruns.reported(state, namespace, task_id, token)
+    task = find(state, namespace, task_id)
+    if not isinstance(task, Task) or leases.is_current(task, token):
+        return task
+    if outcomes.was_accepted(task, token):
+        return Accepted(task.id, task.status, is_duplicate=True)
+    return leases.lost(task, token)
+
+
+def _note_reader(
+    state: State, task: Task, own: Steps, worker_id: str, cursor: tuple[int, int] | None
+) -> None:
+    readers = [each for each in own.readers if each[0] != worker_id]
+    if cursor is not None and cursor[0] == own.epoch and 0 < cursor[1] <= len(own.changes):
+        readers = [*readers[1 - READERS_MAX :], (worker_id, cursor[1])]
+    steps.grow(state, task, own, sizes.READER_BYTES * (len(readers) - len(own.readers)))
+    own.readers = tuple(readers)
+
+
+def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> None:
+    """Keep the dependencies, a cancellation and the unread signals, which get new numbers."""
+    cancellation.cancel_children(state, task, own.open_steps(), force=False)
+    lost, unread = [], []
+    for step in own.by_name.values():
+        name, _, number = step.name.removeprefix(SIGNAL_PREFIX).rpartition("#")
+        if step.kind is StepKind.SIGNAL and int(number) > read.get(name, 0):
+            unread.append((name, step))
+        elif step.kind is not StepKind.CANCEL and not step.is_dependency:
+            lost.append(step)
+    steps.discard(state, task, lost)
+    counts: dict[str, int] = {}
+    for name, step in unread:
+        counts[name] = counts.get(name, 0) + 1
+        own.count(step, -1)
+        step.name = signal_step(name, counts[name])
+        own.count(step, 1)
+    own.by_name = {step.name: step for step in own.by_name.values()}
+    own.signal_counts, own.discarded = counts or None, None
+    own.restarts += 1
+    steps.grow(state, task, own, sizes.steps_bytes(own) - own.memory)
