@@ -143,6 +143,7 @@ def _without_words(path: str) -> str:
     """
     prefix, _, rest = path.partition("{")
     name, _, suffix = rest.partition("}")
+    suffix = suffix.replace("}", ":[^/]+}")  # By default, a name could not contain braces.
     ends = dict.fromkeys(each.path.removeprefix(prefix) for each in ROUTES)
     words = "|".join(end for end in ends if re.fullmatch(r"[\w-]+", end))
     return f"{prefix}{{{name}:(?!(?:{words})$)[^{{}}/]+}}{suffix}" if name and words else path
@@ -231,7 +232,7 @@ async def _close(app: web.Application) -> None:
         return
     await state.service.polls.close()
     await state.service.sessions.close()
-    await state.service.type_options.close()
+    await state.service.registrations.close()
     for task in state.running:
         task.cancel()
         try:

@@ -6,7 +6,7 @@
   token is valid for all queues of the worker.
 - Requests that count or change many tasks must name a queue.
 - If a task names no queue, the queue of its type is checked and written into the command. So the
-  task cannot follow its type into another queue later.
+  task cannot follow its type into another queue later. The same holds for the type in `notify`.
 
 Each command and query declares what it touches (`cluster/state_machine/scope.py`).
 """
@@ -20,7 +20,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
+from quorate.cluster.state_machine.new_task import NewTask, Notify, TaskSpec, replaceable_values
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.scope import (
     UsesWorker,
 )
 from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Read, visible_counts, visible_page
 from quorate.gateway.schema.problems import Problem, of_refusal
@@ -52,7 +53,7 @@ def needs_fresh_state(command: Command[Any]) -> bool:
 
 def _can_move(item: ScopeItem) -> bool:
     if isinstance(item, AddsTasks):
-        return any(new.spec.left_out & QUEUE_LEFT_OUT for new in item.tasks)
+        return any(new.spec.left_out & QUEUE_LEFT_OUT or new.spec.notify for new in item.tasks)
     return isinstance(item, AddsTasksLater | UsesRecord)
 
 
@@ -67,34 +68,50 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
     limited: Any = command
     for item in COMMANDS[type(command)].scope(command):
         if isinstance(item, AddsTasks):
-            limited = replace(limited, tasks=_allowed_tasks(replica, caller, item.tasks))
+            # A child is never submitted twice, and inherits options that it has left out.
+            settle = _with_queues if isinstance(command, AddSteps) else _with_all_options
+            given = dict.fromkeys(new.spec for new in item.tasks)
+            specs = {spec: settle(replica, caller, spec) for spec in given}
+            tasks = tuple([new._replace(spec=specs[new.spec]) for new in item.tasks])
+            limited = replace(limited, tasks=tasks)
         elif isinstance(item, AddsTasksLater):
-            spec = item.spec
-            queue = _allowed_queue(replica, caller, spec)
-            limited = item.with_spec(
-                spec._replace(queue=queue, left_out=spec.left_out & ~QUEUE_LEFT_OUT)
-            )
+            limited = item.with_spec(_with_queues(replica, caller, item.spec))
         else:
             await _check(replica, caller, item)
     return cast("Command[R]", limited)
 
 
-def _allowed_tasks(
-    replica: Replica, caller: Caller, tasks: tuple[NewTask, ...]
-) -> tuple[NewTask, ...]:
-    settled: dict[TaskSpec, TaskSpec] = {}
-    for new in tasks:
-        if new.spec in settled:
-            continue
-        spec = new.spec
-        _allowed_queue(replica, caller, spec)
-        if spec.left_out & QUEUE_LEFT_OUT:
-            # Apply all options, as the state machine would. That keeps the submitted values, by
-            # which a repeated submission is recognized.
-            (applied,) = replica.machine.state.type_options.apply((new,))
-            spec = applied.spec._replace(left_out=0)
-        settled[new.spec] = spec
-    return tuple([new._replace(spec=settled[new.spec]) for new in tasks])
+def _with_queues(replica: Replica, caller: Caller, spec: TaskSpec) -> TaskSpec:
+    """Return *spec* with its queue and that of its notification, or refuse it."""
+    return spec._replace(
+        queue=_allowed_queue(replica, caller, spec),
+        left_out=spec.left_out & ~QUEUE_LEFT_OUT,
+        notify=spec.notify and _allowed_notify(replica, caller, spec.notify),
+    )
+
+
+def _with_all_options(replica: Replica, caller: Caller, spec: TaskSpec) -> TaskSpec:
+    """Like `_with_queues`, but apply all options of the type, as the state machine would.
+
+    That keeps the submitted values, by which a repeated submission is recognized.
+    """
+    _allowed_queue(replica, caller, spec)
+    if spec.notify is None and not spec.left_out & QUEUE_LEFT_OUT:
+        return spec
+    (applied,) = replica.machine.state.type_options.apply((NewTask("", b"", spec),))
+    if spec.notify is None:
+        return applied.spec._replace(left_out=0)
+    notify = _allowed_notify(replica, caller, spec.notify)
+    return applied.spec._replace(left_out=0, notify=notify, submitted=replaceable_values(spec))
+
+
+def _allowed_notify(replica: Replica, caller: Caller, notify: Notify) -> Notify:
+    if not notify.on:
+        return notify
+    spec = TaskSpec(notify.type, "", left_out=QUEUE_LEFT_OUT)
+    queue = replica.machine.state.type_options.queue_of(spec)
+    caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`")
+    return notify._replace(queue=queue)
 
 
 def _allowed_queue(replica: Replica, caller: Caller, spec: TaskSpec) -> str:

@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 
 R = TypeVar("R")
@@ -26,7 +27,7 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
     submissions get the name, because old nodes cannot read a `Signed` command.
     """
     declared = COMMANDS[type(command)]
-    if declared.scope is new_tasks:
+    if declared.scope is new_tasks or (isinstance(command, AddSteps) and command.tasks):
         return _signed_tasks(command, caller.name, caller.queues if rules >= SCOPES_FROM else None)
     return Signed(command, caller.name) if declared.is_signed and rules >= SIGNED_FROM else command
 

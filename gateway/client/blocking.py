@@ -91,6 +91,8 @@ class BlockingHandle(Generic[R]):
     ended = blocking(Handle.ended)
     task = blocking(Handle.task)
     status = blocking(Handle.status)
+    steps = blocking(Handle.steps)
+    signal = blocking(Handle.signal)
     cancel = blocking(Handle.cancel)
     retry = blocking(Handle.retry)
 
@@ -194,6 +196,9 @@ class BlockingClient(BlockingSchedules):
     task_events = blocking(Client.task_events)
     cancel = blocking(Client.cancel)
     retry = blocking(Client.retry)
+    signal = blocking(Client.signal)
+    steps = blocking(Client.steps)
+    steps_page = blocking(Client.steps_page)
     failures = blocking(Client.failures)
     retry_tasks = blocking(Client.retry_tasks)
     cancel_tasks = blocking(Client.cancel_tasks)
@@ -230,6 +235,9 @@ class BlockingClient(BlockingSchedules):
     fail = blocking(Client.fail)
     release = blocking(Client.release)
     progress = blocking(Client.progress)
+    add_steps = blocking(Client.add_steps)
+    suspend = blocking(Client.suspend)
+    restart = blocking(Client.restart)
     leave = blocking(Client.leave)
 
     def _wrap(self, handle: Handle[R]) -> BlockingHandle[R]:

@@ -9,13 +9,16 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from os import PathLike
 from pathlib import Path
-from typing import Any, BinaryIO, Literal, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, Unpack
 
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
 from quorate.gateway.schema.timestamps import PointInTime, of_caller
 from quorate.gateway.wire.ids import new_id
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.sendable import Sendable
 
 _NOTHING: Mapping[str, object] = {}
 PAGE_LIMIT = 1_000  # The largest page that a node returns.
@@ -105,6 +108,7 @@ class FailureFilters(TypedDict, total=False):
     tenant: str
     key: str
     origin: str  # The id of the task whose handler submitted the task.
+    parent: str  # The id of the task of which the task is a step.
     created_after: PointInTime  # Submitted at this time or later.
     created_before: PointInTime
     finished_after: PointInTime  # Ended at this time or later.
@@ -118,6 +122,7 @@ class TaskFilters(FailureFilters, total=False):
     """Filters for a list of tasks, all optional."""
 
     status: Status
+    signal: str  # The name of a signal on which the task is blocked.
 
 
 class ActionFilters(TaskFilters, total=False):
@@ -183,13 +188,55 @@ class Pages(Calls):
         events: list[Object] = (await self.call("task_events", {"id": task_id}))["events"]
         return events
 
-    async def cancel(self, task_id: str) -> Object:
-        """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task."""
-        return await self.call("cancel", {"id": task_id})
+    async def cancel(self, task_id: str, *, force: bool = False) -> Object:
+        """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
-    async def retry(self, task_id: str) -> Object:
-        """Queue a failed, cancelled or expired task again. Returns the task."""
-        return await self.call("retry", {"id": task_id})
+        With *force*, the task and its descendants end at once, and no compensation runs.
+        """
+        return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})
+
+    async def retry(self, task_id: str, *, from_step: str | None = None) -> Object:
+        """Queue a failed, cancelled or expired task again. Returns the task.
+
+        *from_step*, such as "reserve#1", discards that step and all later ones, except signals.
+        """
+        start = {} if from_step is None else {"from": from_step}
+        return await self.call("retry", {"id": task_id, **start})
+
+    async def signal(
+        self,
+        task_id: str,
+        name: str,
+        data: Sendable = None,
+        *,
+        id: str | None = None,  # noqa: A002 - The field's own name.
+    ) -> Object:
+        """Send a signal to a task. The answer names its `step`, and may say `duplicate`.
+
+        A signal with the *id* of one of the task's newest 1,000 signals is not stored again.
+
+        Raises:
+            TaskEnded, StepsFull: the signal was not stored.
+        """
+        signal = {"name": name, "data": data, "id": new_id() if id is None else id}
+        return await self.call("signal", {"task_id": task_id, **signal})
+
+    async def steps_page(
+        self, task_id: str, *, cursor: str | None = None, wait: float = 0
+    ) -> Object:
+        """Return the steps that were added or ended after *cursor*, or *wait* for a change."""
+        return await self.call("steps", {"id": task_id, "cursor": cursor}, wait=wait)
+
+    async def steps(self, task_id: str) -> list[Object]:
+        """Return all steps of a task, in the order in which they were added."""
+        by_name: dict[str, Object] = {}
+        page: Object = {"more": True, "next": None}
+        while page["more"]:
+            page = await self.steps_page(task_id, cursor=page["next"])
+            if page["after"] is None:  # A retry or a restart may have discarded steps meanwhile.
+                by_name.clear()
+            by_name.update((step["name"], step) for step in page["steps"])
+        return sorted(by_name.values(), key=lambda step: step["added"])
 
     async def retry_tasks(self, **filters: Unpack[ActionFilters]) -> str:
         """Start an operation that retries all matching failed tasks. Returns the operation's id.

@@ -19,6 +19,7 @@ import msgpack
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client import open_connections
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.older_nodes import UPGRADE_PENDING, for_older_node
 from quorate.gateway.client.send_once import AnswerNotReceived, is_unauthorized, send_once, why_not
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire import frames
@@ -26,12 +27,12 @@ from quorate.gateway.wire.frames import (
     ARRIVING,
     FRAME_BYTES_MAX,
     MESSAGE_BYTES_MAX,
+    NEWEST_PROTOCOL,
     PROTOCOL,
     PROTOCOLS,
     Misframed,
     Pushed,
     Replied,
-    without_later_members,
 )
 from quorate.gateway.wire.send_buffer import Outbox
 from quorate.gateway.wire.values import simplified
@@ -133,6 +134,7 @@ class Connection:
         # Old nodes that speak only the first protocol version do not support `Prefer: wait`, and
         # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
+        self.knows_steps = socket.protocol == NEWEST_PROTOCOL
         self._session = session
         self._socket = socket
         self._on_pushed = on_pushed
@@ -251,16 +253,20 @@ class Connection:
         """Send a call. Returns its number and the future of its response."""
         if self.closed.is_set():
             raise Unreachable(self.url, f"the connection has ended: {self.close_reason}")
-        if self.is_first_version and body is not None:
-            body = without_later_members(name, body)
-            extras = {name: text for name, text in (extras or {}).items() if name != "tracestate"}
         number = next(self._numbers)
+        response: asyncio.Future[Answer] = self._loop.create_future()
+        if not self.knows_steps and body is not None:
+            body = for_older_node(name, body, self._socket.protocol)
+            if body is None:
+                response.set_result(Answer(409, dict(UPGRADE_PENDING), 0))
+                return number, response
+        if self.is_first_version:
+            extras = {name: text for name, text in (extras or {}).items() if name != "tracestate"}
         frame = frames.packed_call(self._packer, number, name, body or {}, extras or {})
         if len(frame) > FRAME_BYTES_MAX:
             raise ValueError(
                 f"the call {name!r} has {len(frame):,} bytes, the limit is {FRAME_BYTES_MAX:,}"
             )
-        response: asyncio.Future[Answer] = self._loop.create_future()
         self._calls[number] = response
         self._outbox.put(frame)
         return number, response

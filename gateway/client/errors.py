@@ -7,6 +7,8 @@ QuorateError
 │   ├── Unauthorized        the nodes need a valid token
 │   ├── Forbidden           the token lacks a role, or is not valid for the queue
 │   ├── TaskUnknown
+│   ├── TaskEnded           the task takes no more signals
+│   ├── StepsFull           the task has too many steps to take a signal
 │   ├── WorkerUnknown       the worker must register first
 │   ├── WorkerLost          the worker's session has ended: register again
 │   ├── LeaseLost           the lease has expired or was superseded: stop the task
@@ -54,6 +56,14 @@ class Forbidden(RequestRefused):
 
 class TaskUnknown(RequestRefused):
     """There is no task with this id."""
+
+
+class TaskEnded(RequestRefused):
+    """The task has ended, so it takes no more signals."""
+
+
+class StepsFull(RequestRefused):
+    """The task's steps are near their limit, so it takes no signals. The client does not retry."""
 
 
 class WorkerUnknown(RequestRefused):
@@ -118,6 +128,8 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
     "unauthorized": Unauthorized,
     "forbidden": Forbidden,
     "task_unknown": TaskUnknown,
+    "task_ended": TaskEnded,
+    "steps_full": StepsFull,
     "worker_unknown": WorkerUnknown,
     "worker_lost": WorkerLost,
     "lease_lost": LeaseLost,

@@ -20,12 +20,12 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.gateway.client.connection import Answer, AnswerLost, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.older_nodes import without_members
 from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.schema.preferences import preferring_wait
-from quorate.gateway.wire.frames import without_members
 
 UNREACHED = 0
 UNAUTHORIZED = 401
@@ -51,8 +51,8 @@ WAIT_SECONDS_MAX = 60.0
 _PAUSES_SECONDS = (0.05, 0.1, 0.2, 0.5, 1.0)
 _FULL = 429
 _OVERLOADED = "overloaded"
-# This error is not retried, because the calling program must decide what to do with its task.
-_QUEUE_FULL = "queue_full"
+# These errors are not retried, because the calling program must decide what to do.
+_LEFT_TO_CALLER = ("queue_full", "steps_full")
 # Error codes that concern the whole cluster. If one call gets such an error, others would too.
 _OF_THE_CLUSTER = frozenset({_OVERLOADED, "cluster_full"})
 _UNKNOWN_FIELD = ("unknown field", "is not a field that is known here")  # Of 0.2.0 and of 0.1.0.
@@ -313,7 +313,7 @@ class Caller:
 
 
 def _is_retried(answer: Answer) -> bool:
-    return answer.status in _RETRIED and answer.value.get("code") != _QUEUE_FULL
+    return answer.status in _RETRIED and answer.value.get("code") not in _LEFT_TO_CALLER
 
 
 def _without_unknown_origin(call: _Call, problem: Object) -> Mapping[str, object] | None:

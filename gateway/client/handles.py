@@ -1,4 +1,4 @@
-"""Handles of submitted tasks: query, follow, cancel or retry a task, and wait for its result."""
+"""Handles of submitted tasks: follow, signal, cancel or retry a task, and wait for its result."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from quorate.gateway.wire.annotations import Annotation, Misfit
 if TYPE_CHECKING:
     from quorate.gateway.client.client import Client
     from quorate.gateway.client.failover import Object
+    from quorate.gateway.client.sendable import Sendable
 
 R = TypeVar("R")
 
@@ -190,7 +191,7 @@ class Handle(Generic[R]):
                     yield page
 
     async def watch(self) -> AsyncGenerator[Object, None]:
-        """Yield the task now, and at each change of its status or progress, until it has ended.
+        """Yield the task now, and at each change of its status, progress or steps, until it ends.
 
         Changes that happen while you handle an earlier one are yielded as one: the newest state.
 
@@ -205,14 +206,28 @@ class Handle(Generic[R]):
     async def _poll(self, name: str, parameters: Object, wait: float) -> Object:
         return await self._client.call(name, {"id": self.id, **parameters}, wait=wait)
 
-    async def cancel(self) -> Object:
-        """Cancel the task, or ask its worker to stop if it is running. Returns the task."""
-        return await self._client.cancel(self.id)
+    async def steps(self) -> list[Object]:
+        """Return all steps of the task, in the order in which they were added."""
+        return await self._client.steps(self.id)
 
-    async def retry(self) -> Object:
-        """Queue the task again if it failed, expired or was cancelled. Returns the task."""
+    async def signal(
+        self,
+        name: str,
+        data: Sendable = None,
+        *,
+        id: str | None = None,  # noqa: A002 - The field's own name.
+    ) -> Object:
+        """Send a signal to the task, as `Client.signal` does."""
+        return await self._client.signal(self.id, name, data, id=id)
+
+    async def cancel(self, *, force: bool = False) -> Object:
+        """Cancel the task, as `Client.cancel` does. Returns the task."""
+        return await self._client.cancel(self.id, force=force)
+
+    async def retry(self, *, from_step: str | None = None) -> Object:
+        """Queue the task again, as `Client.retry` does. Returns the task."""
         self._known_index = None
-        return await self._client.retry(self.id)
+        return await self._client.retry(self.id, from_step=from_step)
 
 
 def _why_waiting(task: Object) -> str:

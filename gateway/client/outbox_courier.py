@@ -59,16 +59,39 @@ class Courier:
             rows = self._store.read(batch)
             if not rows:
                 continue
-            sending = _Sending(self._client)
-            portal.run(sending.send(rows))
-            self._delivered.update(sending.delivered)
-            for row_id, reason in sending.refused.items():
-                log.error("the row %s of the outbox was refused, and is kept: %s", row_id, reason)
-                self._store.refuse(row_id, reason)
-            if sending.failure is not None:
-                raise sending.failure
+            sending = self._send(sorted(rows))  # Dependencies are older than their dependants.
             delay = delay or sending.delay
+            for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
+                delay = self._send_dependant(task, error) or delay
         return delay
+
+    def _send(self, rows: Sequence[Row]) -> _Sending:
+        sending = _Sending(self._client)
+        portal.run(sending.send(rows))
+        self._delivered.update(sending.delivered)
+        for row_id, reason in sending.refused.items():
+            self._refuse(row_id, reason)
+        if sending.failure is not None:
+            raise sending.failure
+        return sending
+
+    def _send_dependant(self, task: _Task, error: RequestRefused) -> RequestRefused | None:
+        """Handle a row whose dependency was unknown. It waits if that may still be in the table.
+
+        A task with an id of the application's choice may be in any older row. The table is read
+        before the last try, because another courier may have delivered the dependency meanwhile.
+        """
+        older = [each for each in self._store.waiting(after="", limit=1) if each < task.row.id]
+        if older or any(map(self._store.read, batches(task.body["depends_on"]))):
+            return error
+        sending = self._send([task.row])
+        for _, refusal in sending.early:
+            self._refuse(task.row.id, _reason(refusal))
+        return sending.delay
+
+    def _refuse(self, row_id: str, reason: str) -> None:
+        log.error("the row %s of the outbox was refused, and is kept: %s", row_id, reason)
+        self._store.refuse(row_id, reason)
 
     def has_delivered(self, row_id: str) -> bool:
         """Whether this courier has submitted the row, and has not deleted it yet."""
@@ -103,6 +126,7 @@ class _Sending:
     def __init__(self, client: Client) -> None:
         self.delivered: list[str] = []
         self.refused: dict[str, str] = {}  # The reason for each row.
+        self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency of each is unknown.
         self.delay: RequestRefused | None = None  # Why some rows have to wait.
         self.failure: QuorateError | None = None  # Why all further rows have to wait.
         self._client = client
@@ -163,12 +187,18 @@ class _Sending:
             self.refused[row_id] = f"the row cannot be sent: {error}"
         elif _proves_delivery(task, error):
             self.delivered.append(row_id)
+        elif error.code == "invalid" and task.body.get("depends_on"):
+            self.early.append((task, error))
         elif error.status in _FINAL_STATUSES and error.code != _UPGRADE_PENDING:
-            self.refused[row_id] = str(error).replace("tasks[0].", "")
+            self.refused[row_id] = _reason(error)
         else:
             self.delay = error
             if error.code in _OF_QUEUE:
                 self._closed_queues.add(task.queue)
+
+
+def _reason(error: RequestRefused) -> str:
+    return str(error).replace("tasks[0].", "")
 
 
 def _is_of_cluster(error: QuorateError) -> bool:

@@ -12,16 +12,18 @@ READS = frozenset({
     "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
-    "watch_task", "worker", "workers",
+    "steps", "watch_task", "worker", "workers",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
-    "emit", "keep_logs", "set_type_options",
+    "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart",
 }  # fmt: skip
-_IF_NAMED = ("cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "submit")
+_IF_NAMED = (
+    "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
+)  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),
     **dict.fromkeys(_IF_NAMED, RetrySafety.IF_NAMED),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import (
     TYPE_CHECKING,
     Any,
     Generic,
     Literal,
+    NotRequired,
     ParamSpec,
     Protocol,
     TypedDict,
@@ -39,6 +40,27 @@ class Backoff(TypedDict, total=False):
     jitter: float  # The fraction by which a delay may randomly vary, up or down.
 
 
+class HasId(Protocol):
+    """A task that has been submitted, such as a handle."""
+
+    @property
+    def id(self) -> str: ...
+
+
+class HasType(Protocol):
+    """A task type, such as a handler made by `@task`."""
+
+    @property
+    def name(self) -> str: ...
+
+
+class Notify(TypedDict):
+    """The type of the task that the cluster submits when a task ends in one of the ways `on`."""
+
+    type: str | HasType
+    on: NotRequired[Sequence[Literal["completed", "failed", "cancelled", "expired"]]]
+
+
 class TaskOptions(TypedDict, total=False):
     """Options that a task type can set for all its tasks."""
 
@@ -52,6 +74,7 @@ class TaskOptions(TypedDict, total=False):
     requires: Sequence[str]  # Tags that a worker must have.
     meta: Mapping[str, str]
     limits: LimitUnits  # The limits that a running task uses: `[crm]`, or with units, `{crm: 3}`.
+    notify: Notify | HasType | str  # A task of this type is submitted when the task ends.
 
 
 class SubmitOptions(TaskOptions, total=False):
@@ -70,6 +93,8 @@ class SubmitOptions(TaskOptions, total=False):
     unique: Literal["waiting", "unfinished"] | Duration
     unique_key: str  # For `unique`, tasks with the same `unique_key` are equal.
     origin: str  # The id of the task whose handler submits this task.
+    depends_on: Sequence[str | HasId]  # The task is blocked until these tasks have completed.
+    on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
 
 
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -81,7 +106,29 @@ def requested(options: Mapping[str, Any]) -> dict[str, Any]:
         plain["queue"] = name_of(plain["queue"])
     if plain.get("limits") is not None:
         plain["limits"] = units_by_name(plain["limits"])
+    if "depends_on" in plain:
+        plain["depends_on"] = _ids_of(plain["depends_on"])
+    if plain.get("notify") is not None:
+        plain["notify"] = _notification_of(plain["notify"])
     return plain
+
+
+def _ids_of(tasks: object) -> list[object]:
+    # An iterator would be empty the second time, and the task would then wait for nothing.
+    if isinstance(tasks, str | bytes) or not isinstance(tasks, Collection):
+        raise TypeError(f"depends_on must be a list of ids or handles, not {shown(tasks)}")
+    if any(isinstance(task, Submission) for task in tasks):
+        raise TypeError("depends_on takes ids or handles: give the submission an `id`, and use it")
+    return [getattr(task, "id", task) for task in tasks]
+
+
+def _notification_of(notify: object) -> dict[str, object]:
+    members: dict[str, Any] = dict(notify) if isinstance(notify, Mapping) else {"type": notify}
+    if hasattr(members.get("type"), "submission"):
+        members["type"] = members["type"].name
+    if isinstance(members.get("on"), tuple):
+        members["on"] = list(members["on"])
+    return members
 
 
 # This value of a submission's `argument` field means that the data maps the handler's parameter

@@ -22,6 +22,7 @@ class WorkerSession(TypedDict, total=False):
     slots: int
     code_version: str
     child_processes: bool  # Whether all handlers run in child processes.
+    steps: bool  # Whether the worker continues a task from its saved steps.
 
 
 class Work(Calls):
@@ -66,12 +67,14 @@ class Work(Calls):
         retry_after: Duration | None = None,
         counts: bool = True,
         pause: str | None = None,
+        cancelled: bool = False,
     ) -> Object:
         """Report that a task failed. With *retry* false, it is not tried again.
 
         *exception* is shown with the task; it may have a `type`, a `traceback` and `attributes`.
         *retry_after* replaces the task's backoff. With *counts* false, the run uses no attempt and
-        is no failure. No task starts under the limit *pause* until that delay is over.
+        is no failure. No task starts under the limit *pause* until that delay is over. *cancelled*
+        ends a task with steps whose cancellation was requested.
         """
         body = {"id": task_id, "lease_token": lease_token, "error": error, "retry": retry}
         if exception is not None:
@@ -82,6 +85,8 @@ class Work(Calls):
             body["counts"] = False
         if pause is not None:
             body["pause"] = pause
+        if cancelled:
+            body["cancelled"] = True
         return await self.call("fail", body)
 
     async def release(self, task_id: str, lease_token: int) -> Object:
@@ -92,6 +97,52 @@ class Work(Calls):
         """Report the progress of a running task."""
         body = {"id": task_id, "lease_token": lease_token, "progress": progress}
         return await self.call("progress", body)
+
+    async def add_steps(
+        self,
+        task_id: str,
+        lease_token: int,
+        steps: Iterable[Mapping[str, object]],
+        *,
+        cursor: str | None = None,
+        continues: bool = False,
+    ) -> Object:
+        """Add up to 1,000 steps to a running task. Returns the page of steps after *cursor*.
+
+        *continues* says that the steps were decided together with those of an earlier call.
+        """
+        body = {"id": task_id, "lease_token": lease_token, "steps": list(steps)}
+        return await self.call("add_steps", body | {"cursor": cursor, "continues": continues})
+
+    async def suspend(
+        self,
+        task_id: str,
+        lease_token: int,
+        until: Sequence[Sequence[str]],
+        *,
+        cursor: str | None = None,
+    ) -> Object:
+        """End the run. The task is blocked until all steps of one list in *until* have ended.
+
+        With *cursor*, this worker's next lease of the task has only the steps after it.
+        """
+        body = {"id": task_id, "lease_token": lease_token, "until": until, "cursor": cursor}
+        return await self.call("suspend", body)
+
+    async def restart(
+        self,
+        task_id: str,
+        lease_token: int,
+        checkpoint: object = None,
+        *,
+        read: Mapping[str, int] | None = None,
+    ) -> Object:
+        """End the run, discard the steps, and start the task again with *checkpoint*.
+
+        *read* says how many signals of each name the handler has read. The others stay.
+        """
+        body = {"id": task_id, "lease_token": lease_token, "checkpoint": checkpoint}
+        return await self.call("restart", body | {"read": dict(read or {})})
 
     async def leave(self, worker_id: str) -> None:
         """Deregister the worker. Does nothing if its session has already ended."""

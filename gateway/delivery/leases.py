@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Annotated, TypedDict, cast
 
 from quorate.cluster.state_machine.model import Lease
+from quorate.gateway.resources.step_pages import StepPageResponse, page_bytes_max, shown_page
 from quorate.gateway.schema import timestamps, trace_context
 from quorate.gateway.schema.field_types import number
 from quorate.gateway.schema.response_sizes import (
@@ -43,6 +44,8 @@ class LeasedTask(TypedDict):
     max_attempts: Count
     tenant: str | None
     key: str | None
+    steps: Annotated[StepPageResponse | None, "The first page of the task's steps, if it has any."]
+    depends_on: list[Id] | None
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
@@ -79,6 +82,9 @@ def shown_lease(given: Lease) -> LeasedTask:
         shown["progress"] = stored(given.progress, given.progress_content_type)
     if given.scheduled_for_ms is not None:
         shown["scheduled_for"] = timestamps.written(given.scheduled_for_ms)
+    if given.steps is not None:
+        shown["steps"] = shown_page(given.steps)
+        shown["depends_on"] = list(given.depends_on) or None
     return shown
 
 
@@ -90,4 +96,6 @@ def _lease_bytes_max(lease: Lease) -> int:
         size += text_bytes_max(lease.tenant or "") + text_bytes_max(lease.key or "")
     if lease.progress:
         size += len(lease.progress)
+    if lease.steps is not None:
+        size += page_bytes_max(lease.steps) + sum(map(text_bytes_max, lease.depends_on))
     return size + 2 * HEADER_BYTES_MAX

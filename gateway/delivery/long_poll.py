@@ -65,6 +65,7 @@ class PollRequest(NamedTuple):
     wait_seconds: float
     request_id: str | None
     lease_tokens: tuple[int, ...] | None = None  # Leases that the worker holds, if it lists them.
+    runs_steps: bool = False
 
 
 @dataclass(slots=True)

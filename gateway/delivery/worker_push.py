@@ -36,12 +36,14 @@ from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server import time_slices
 from quorate.gateway.wire import frames
 from quorate.gateway.wire.encoding import Format, written
 from quorate.gateway.wire.send_buffer import Outbox
 
 LEASED_BYTES_AIMED = 1 << 20  # Target size of a frame with leases; a larger lease is sent alone.
 
+_ENDED_BY_WORKER = frozenset({"completed", "blocked", "restarted"})
 _ENDS_BY_ITSELF = frozenset({"retrying", "snoozed", "failed", "cancelled"})
 _GONE = {"worker_left": Refusal.WORKER_UNKNOWN, "worker_lost": Refusal.WORKER_LOST}
 
@@ -54,6 +56,7 @@ class Offering(NamedTuple):
     # None means that the worker holds every lease that was sent on this connection.
     lease_tokens: tuple[int, ...] | None
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
+    runs_steps: bool = False
 
 
 class Pusher:
@@ -89,7 +92,7 @@ class Pusher:
         if kind == "leased":
             self._woken.set()
             return
-        if kind == "completed":  # The worker sent the result, so it need not be told.
+        if kind in _ENDED_BY_WORKER:  # It need not be told.
             self._known.pop(event.lease_token or 0, None)
             return
         if kind == "cancel_requested" and event.task_id is not None:
@@ -165,6 +168,8 @@ class Pusher:
 
     async def _send_leases(self, leases: list[Lease]) -> None:
         for part in _parts(leases):
+            if len(part) < len(leases):
+                await time_slices.next_step()
             content = await written([shown_lease(lease) for lease in part], Format.MSGPACK)
             await self._outbox.wait_writable()
             self._outbox.put(frames.packed_push("leased", content))

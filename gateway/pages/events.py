@@ -65,6 +65,7 @@ def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
 
     `time` is cluster time, in milliseconds.
     """
+    is_step = happened.kind == "step"
     return {
         "position": positions.written(happened.position, cluster_prefix),
         "index": happened.index,
@@ -77,7 +78,8 @@ def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
         "worker_id": happened.worker_id,
         "lease_token": happened.lease_token,
         "attempt": happened.attempt,
-        "error": happened.error,
+        "error": None if is_step else happened.error,
+        "step": happened.error if is_step else None,
         "node": happened.node,
         "schedule": happened.schedule,
         "by": happened.by,

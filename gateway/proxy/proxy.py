@@ -167,7 +167,7 @@ class Proxy:
             if forwarded.method in _READS:
                 continue
             forwarded.unknown = _unknown(reason)
-            route = route_of(forwarded.method, request.path)
+            route = route_of(forwarded.method, request.rel_url.raw_path)
             if not is_request_repeatable(route, request.headers, forwarded.content):
                 raise forwarded.unknown
         if forwarded.unknown is not None and last is not None:

@@ -13,6 +13,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Complete,
@@ -44,7 +45,7 @@ from quorate.gateway.wire.encoding import Format, encode
 
 resource = Resource("/tasks", key=TASK_ID)
 
-_LEASE_PROBLEMS = ("task_unknown", "lease_lost")
+LEASE_PROBLEMS = ("task_unknown", "lease_lost")
 
 check_token = field_types.integer(1, (1 << 63) - 1)
 
@@ -99,6 +100,13 @@ PAUSE = Field(
     "One of the task's `limits`. No task starts under it until the delay before the next run is "
     "over. A per-tenant limit is paused only for the task's tenant.",
 )
+CANCELLED = Field(
+    "cancelled",
+    field_types.boolean,
+    "`true` if the handler has stopped because of a request to cancel. A task with steps then ends "
+    "as cancelled; any other failure of it is retried even after such a request.",
+    default=False,
+)
 
 
 def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
@@ -109,7 +117,7 @@ def _both(one: Field[bool], other: Field[bool]) -> field_types.Schema:
 
 FAILURE = Shape(
     "Failure",
-    *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE),
+    *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE, CANCELLED),
     rule={"not": {"anyOf": [_both(COUNTS, RETRY), _both(COUNTS, STARTED)]}},
 )
 HAND_BACK = Shape("HandBack", LEASE_TOKEN)
@@ -175,21 +183,27 @@ def _failure_of(body: Body) -> _Failure:
             members.refuse(COUNTS.name, f"cannot be false if {field.name} is false")
     members.close()
     bounded(members[ERROR].encode(), "error")
-    exception = None
-    if members.has(EXCEPTION) and members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM:
-        described = encode(members[EXCEPTION].values, Format.MSGPACK)
-        exception = bounded(described, "exception", bytes_max=EXCEPTION_BYTES_MAX)
+    is_kept = members[COUNTS] and rules >= EXCEPTIONS_KEPT_FROM
     return partial(
         Fail,
         lease_token=members[LEASE_TOKEN],
         error=members[ERROR],
         retry=members[RETRY],
         started=members[STARTED] or rules < UNSTARTED_RETRIED_FROM,
-        exception=exception,
+        exception=packed_exception(members, EXCEPTION.name) if is_kept else None,
         retry_after_ms=members.get(RETRY_AFTER, None),
         counts=members[COUNTS],
         pause=members.get(PAUSE, None),
+        is_cancelled=members[CANCELLED] and rules >= STEPS_FROM,
     )
+
+
+def packed_exception(members: Members, path: str) -> bytes | None:
+    """The field `exception` as it is stored, if it was given. An error calls it *path*."""
+    if not members.has(EXCEPTION):
+        return None
+    described = encode(members[EXCEPTION].values, Format.MSGPACK)
+    return bounded(described, path, bytes_max=EXCEPTION_BYTES_MAX)
 
 
 def _batch_of(body: Body) -> CompleteBatch:
@@ -217,12 +231,12 @@ class CompletionsResponse(TypedDict):
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=BodyParser(COMPLETION, _result_of),
-    problems=_LEASE_PROBLEMS,
+    problems=LEASE_PROBLEMS,
 )
 async def complete(call: Call, task_id: str, result: _Value) -> Reply[SettledResponse]:
     """Complete a task with its result."""
     committed = await call.service.propose(Complete(task_id, *result))
-    reply = _settled(committed)
+    reply = settled(committed)
     if committed.reply.is_duplicate:
         view = await task_after(call, committed.index, task_id)
         reply.value["result"] = view and stored(view.result, view.result_content_type)
@@ -251,14 +265,14 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[Completion
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=BodyParser(FAILURE, _failure_of),
-    problems=[*_LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
+    problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResponse]:
     """Report that an attempt failed, or that the task should run again later."""
     command = failure(task_id)
     if command.chooses_retry:
         await call.service.check_rules(CHOSEN_RETRIES_FROM, "retry_after, counts and pause")
-    return _settled(await call.service.propose(command))
+    return settled(await call.service.propose(command))
 
 
 @resource.route(
@@ -268,11 +282,11 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResp
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=members_of(HAND_BACK),
-    problems=_LEASE_PROBLEMS,
+    problems=LEASE_PROBLEMS,
 )
 async def release(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
     """Return an unfinished task to its queue; the attempt does not count."""
-    return _settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
+    return settled(await call.service.propose(Release(task_id, body[LEASE_TOKEN])))
 
 
 @resource.route(
@@ -282,23 +296,24 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[SettledRespo
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=BodyParser(REPORT, _progress_of),
-    problems=[*_LEASE_PROBLEMS, "cluster_full"],
+    problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
 async def progress(call: Call, task_id: str, report: _Value) -> Reply[SettledResponse]:
     """Report the progress of a running task."""
-    return _settled(await call.service.propose(Report(task_id, *report)))
+    return settled(await call.service.propose(Report(task_id, *report)))
 
 
-def _settled(committed: Committed[Accepted]) -> Reply[SettledResponse]:
+def settled(committed: Committed[Accepted]) -> Reply[SettledResponse]:
+    """The response to a worker's report."""
     accepted = committed.reply
-    settled: SettledResponse = {
+    answer: SettledResponse = {
         "success": True,
         "task_id": accepted.task_id,
         "status": str(accepted.status),
     }
     if accepted.is_duplicate:
-        settled["duplicate"] = True
-    return Reply(settled, 200, write_headers(committed))
+        answer["duplicate"] = True
+    return Reply(answer, 200, write_headers(committed))
 
 
 @resource.metrics

@@ -155,6 +155,7 @@ class QueueResponse(TypedDict):
     name: str
     paused: bool
     depth: Annotated[dict[str, object], Keywords(properties=_COUNTS, required=list(_COUNTS))]
+    dead_letters: Annotated[Count, "The failed tasks that are not children of other tasks."]
     oldest_seconds: Seconds | None
     submitted_per_second: Seconds | None
     completed_per_second: Seconds | None
@@ -275,8 +276,15 @@ def _metrics(service: Service) -> list[Metric]:
     queues = service.replica.machine.answer(ListQueues(limit=MEASURED_MAX)).queues
     now_ms = service.replica.cluster_now_ms()
     since_ms = {queue.name: queue.pending_since_ms for queue in queues}
+    dead = {queue.name: queue.dead_letters for queue in queues}
     return [
         _task_counts(queues, dict(counts.by_status)),
+        metrics.gauges(
+            "queue_dead_letters",
+            "Failed tasks, without the children of other tasks.",
+            "queue",
+            {**dead, OTHER: counts.dead_letters - sum(dead.values())},
+        ),
         metrics.gauges(
             "queue_oldest_seconds",
             "Age of the oldest waiting task.",
@@ -320,6 +328,7 @@ def _shown(service: Service, view: QueueView) -> QueueResponse:
         "name": view.name,
         "paused": view.is_paused,
         "depth": {status.value: count for status, count in view.by_status},
+        "dead_letters": view.dead_letters,
         "oldest_seconds": None if since_ms is None else number(max(0, now_ms - since_ms)),
         "submitted_per_second": service.recorder.rate(view.name, "submitted"),
         "completed_per_second": service.recorder.rate(view.name, "completed"),

@@ -29,9 +29,11 @@ from quorate.cluster.state_machine.searches.failures import (
     joined,
 )
 from quorate.cluster.state_machine.searches.queries import CountTasks, DeadPage, ListTasks, TaskPage
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import workers
 from quorate.gateway.resources.operations import StartedResponse, started
+from quorate.gateway.resources.step_pages import check_signal_name
 from quorate.gateway.resources.task_options import OPTIONS, check_name, check_tenant, check_type
 from quorate.gateway.resources.task_responses import TaskResponse, shown_task, tasks_fitting
 from quorate.gateway.schema import field_types, queries, timestamps
@@ -153,7 +155,9 @@ SCHEDULE = Field("schedule", check_name, "Only tasks that this schedule submitte
 TENANT = Field("tenant", check_tenant, "Only tasks of this tenant.")
 KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
 ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
-_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY, ORIGIN)
+PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
+SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
+_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY, ORIGIN, PARENT, SIGNAL)
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
 # The fields in the body of an action.
@@ -191,14 +195,15 @@ def _filter_of(members: Members) -> TaskFilter:
         tenant=members.get(TENANT, None),
         key=members.get(KEY, None),
         origin=members.get(ORIGIN, None),
+        parent=members.get(PARENT, None),
+        signal=members.get(SIGNAL, None),
     )
 
 
 # Lists.
 
 PAGING = queries.paging_by_number("t", limit=queries.LIST_LIMIT)
-# `parent` is reserved by the public API; this version does not support it.
-_TASKS_QUERY = queries.query_shape(*PARAMETERS, *PAGING.fields, unserved=frozenset({"parent"}))
+_TASKS_QUERY = queries.query_shape(*PARAMETERS, *PAGING.fields)
 _FAILURES_QUERY = queries.query_shape(*WITHOUT_STATUS, queries.LIMIT, *queries.FRESHNESS)
 
 
@@ -462,6 +467,8 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
     await call.service.check_rules(FILTERS_FROM, "this action")
     if command.filter.origin is not None:
         await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
+    if command.filter.parent is not None or command.filter.signal is not None:
+        await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
     return await started(call, command)
 
 

@@ -12,7 +12,7 @@ order of the fields do not affect the digest.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache, lru_cache
 from hashlib import blake2b
 from typing import Any
@@ -61,6 +61,8 @@ HEADER = "Idempotency-Key"
 UNQUOTED_FROM = 3
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
 _DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
+
+REQUEST_DEPENDENCIES_MAX = 20_000  # Of all tasks, which one log entry has to add.
 
 TEMPLATES_MAX = 1_024
 TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.
@@ -168,20 +170,44 @@ def new_tasks(
     if HEADER in headers:
         batch.refuse(HEADER, "cannot be used with a batch: give each task its own idempotency_key")
     batch.close()
+    items = enumerate(batch[TASKS])
+    return listed_tasks(items, headers, defaults, written_in, rules=rules, path="tasks[{}]")
+
+
+def listed_tasks(
+    items: Iterable[tuple[int, object]],
+    headers: Mapping[str, str],
+    defaults: SubmitDefaults,
+    written_in: Format,
+    *,
+    rules: int,
+    path: str,
+) -> tuple[NewTask, ...]:
+    """The tasks of one request. Errors name an item by *path*, with the item's index in it.
+
+    Raises:
+        Problem: as `new_tasks`.
+    """
     trace = trace_context.read(headers, rules)
     tasks: list[NewTask] = []
     errors: list[FieldError] = []
-    for place, item in enumerate(batch[TASKS]):
+    for place, item in items:
         new = _read(item, None, trace, defaults, written_in, rules)
         if new is None:
             for name, message in SUBMISSION.read(item).errors:
-                errors.append(FieldError(f"tasks[{place}]{'.' if name else ''}{name}", message))
+                errors.append(
+                    FieldError(f"{path.format(place)}{'.' if name else ''}{name}", message)
+                )
             if len(errors) >= ERRORS_MAX:
                 break
         elif len(new.payload) > PAYLOAD_BYTES_MAX:
-            raise _too_large(new.payload, f"tasks[{place}].data", PAYLOAD_BYTES_MAX)
+            raise _too_large(new.payload, f"{path.format(place)}.data", PAYLOAD_BYTES_MAX)
         else:
             tasks.append(new)
+    count = sum([len(new.extras.depends_on) for new in tasks if new.extras is not None])
+    if count > REQUEST_DEPENDENCIES_MAX:
+        said = f"has {count:,} ids in all tasks, the limit is {REQUEST_DEPENDENCIES_MAX:,}"
+        errors.append(FieldError("depends_on", said))
     if errors:
         raise invalid(errors)
     return tuple(tasks)
@@ -208,18 +234,11 @@ def bounded(payload: bytes, field: str, *, bytes_max: int = PAYLOAD_BYTES_MAX) -
     return payload
 
 
-def type_options_of(
-    type_: str, members: Members, defaults: SubmitDefaults, rules: int
-) -> TypeOptions:
-    """Build the default options that a worker registers for tasks of one type.
-
-    Options that the cluster's state machine version does not have yet are ignored.
-    """
-    known = _type_bits(max(rules, OPTIONS_KEPT_FROM))
+def type_options_of(type_: str, members: Members, defaults: SubmitDefaults) -> TypeOptions:
+    """Build the default options for tasks of one type. The caller checks the cluster's version."""
     values = {
         OPTIONS[name].attribute: _completed(name, value, defaults)
         for name, value in members.values.items()
-        if OPTIONS[name].bit & known
     }
     return TypeOptions(type_, **values)
 

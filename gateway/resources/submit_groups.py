@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources import submissions
-from quorate.gateway.resources.task_options import ALL_OPTIONS_FROM
+from quorate.gateway.resources.task_options import ALL_OPTIONS_FROM, rules_needed
 from quorate.gateway.resources.task_responses import GONE
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
@@ -34,8 +34,6 @@ Outcome = bytes | Problem | None
 
 _EXTRAS = {"prefer": MINIMAL}
 _MSGPACK = Format.MSGPACK
-# A group does not check which version its options need, so the cluster must have all of them.
-_GROUPS_FROM = max(SUBMIT_EACH_FROM, ALL_OPTIONS_FROM)
 
 _log = logging.getLogger(__name__)
 
@@ -48,7 +46,7 @@ def is_enabled(service: Service) -> bool:
     """
     caller = current_caller()
     is_limited = caller is not None and caller.is_limited
-    return not is_limited and active() is None and service.rules >= _GROUPS_FROM
+    return not is_limited and active() is None and service.rules >= SUBMIT_EACH_FROM
 
 
 def fits(frame: ClientFrame) -> bool:
@@ -67,7 +65,10 @@ async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dic
         for call in calls:
             try:
                 new = submissions.new_task(call.members, _EXTRAS, defaults, _MSGPACK, rules=rules)
-                tasks[call.number] = new
+                if rules < ALL_OPTIONS_FROM and rules_needed((new,), rules):
+                    outcomes[call.number] = None
+                else:
+                    tasks[call.number] = new
             except Problem as problem:
                 outcomes[call.number] = problem.with_traceback(None)
         if tasks:

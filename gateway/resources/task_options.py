@@ -20,11 +20,13 @@ from quorate.cluster.state_machine.new_task import (
     PRIORITY_NORMAL,
     Backoff,
     Extras,
+    Notify,
     Policy,
     TaskSpec,
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX, STEPS_FROM
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Invalid, integer, number, text, thousandths
 from quorate.gateway.schema.fields import Field, Shape
@@ -37,6 +39,7 @@ MULTIPLIER_MAX = 1_000
 LIMIT_UNITS_MAX = 1_000
 LIMITS_OF_TASK_MAX = 8
 
+ENDINGS = Notify("").on
 PRIORITIES: Mapping[str, int] = {"low": 1, "normal": PRIORITY_NORMAL, "high": 7, "critical": 9}
 
 # The records that store options, by their paths in a task.
@@ -123,6 +126,8 @@ _check_key = text(characters_max=255)
 _check_requires = Check(lambda value: tuple(sorted(set(check_tags(value)))), check_tags.schema)
 _check_meta = field_types.string_map(entries_max=64, name_characters_max=256, characters_max=1_024)
 _check_holds_key = field_types.one_of({"continue": False, "hold": True})
+_check_dependencies = field_types.list_of(field_types.uuid, items_max=DEPENDENCIES_MAX)
+_check_runs_anyway = field_types.one_of({"cancel": False, "run": True})
 
 # The members of `backoff`, by the attributes that store them.
 _BACKOFF_FIELDS = {
@@ -186,6 +191,28 @@ def _check_unique() -> Check[tuple[UniqueAmong, int]]:
             raise field_types.refused(f"{known}, not {field_types.shown(value)}") from None
 
     return Check(read, {"anyOf": [{"type": "string", "enum": list(words)}, seconds.schema]})
+
+
+def _check_notify() -> Check[Notify]:
+    ending = field_types.one_of({each: each for each in ENDINGS})
+    type_ = Field("type", check_type, "Type of the task to submit.", is_required=True)
+    on = Field(
+        "on",
+        field_types.list_of(ending, items_max=len(ENDINGS)),
+        "The statuses that cause it. `[]` turns off the default of the task's type.",
+        default=list(ENDINGS),
+    )
+    nested = Shape("Notify", type_, on, what="notify").nested()
+
+    def read(value: object) -> Notify:
+        members = nested(value)
+        return Notify(members[type_], tuple(each for each in ENDINGS if each in members[on]))
+
+    return Check(read, nested.schema)
+
+
+def _show_notify(notify: Notify | None) -> dict[str, object] | None:
+    return None if notify is None else {"type": notify.type, "on": list(notify.on)}
 
 
 def _show_backoff(backoff: Backoff) -> dict[str, object]:
@@ -260,6 +287,17 @@ _TABLE: tuple[Option[Any], ...] = (
     Option("origin", field_types.uuid, "extras.origin", since=4, is_hint=True,
         description="Id of the task whose handler submits this task. A repeated submission may "
         "have another origin; the task keeps the first."),
+    Option("depends_on", _check_dependencies, "extras.depends_on", default=[], since=STEPS_FROM,
+        show=list,
+        description="The task is blocked until the tasks with these ids have completed. They must "
+        "exist, or come earlier in the same batch."),
+    Option("on_dependency", _check_runs_anyway, "extras.runs_anyway", default="cancel",
+        since=STEPS_FROM, needs="depends_on", show=lambda runs: "run" if runs else "cancel",
+        description="What happens if a task in `depends_on` does not complete. With `cancel`, this "
+        "task is cancelled. With `run`, it runs when all of them have ended."),
+    Option("notify", _check_notify(), "spec.notify", since=STEPS_FROM, show=_show_notify,
+        description="Each time the task ends, the cluster submits a task of the given type, whose "
+        "data describes the outcome."),
 )  # fmt: skip
 
 OPTIONS: Mapping[str, Option[Any]] = {option.name: option for option in _TABLE}
@@ -279,18 +317,27 @@ SUBMISSION = Shape(
     TYPE,
     DATA,
     *_TABLE,
-    # The public API reserves these names. This version refuses them instead of ignoring them.
-    unserved={"depends_on", "on_dependency"},
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _TABLE if option.needs},
 )
+NOT_OF_CHILD = frozenset({"id", "idempotency_key", "unique", "unique_key", "key_on_failure"})
+_OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
+CHILD_TASK = Shape(
+    "ChildTask",
+    *(TYPE, DATA, *_OF_CHILD),
+    never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
+    only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
+)
+_OF_SCHEDULE = [
+    option for option in STORED if option.name not in ("origin", "depends_on", "on_dependency")
+]
 SCHEDULED_TASK = Shape(
     "ScheduledTask",
     TYPE,
     DATA,
-    *(option for option in STORED if option.name != "origin"),
+    *_OF_SCHEDULE,
     what="the task",
-    only_with={option.name: option.needs for option in STORED if option.needs},
+    only_with={option.name: option.needs for option in _OF_SCHEDULE if option.needs},
 )
 OPTIONS_OF_TYPE = Shape(
     "TypeOptions",
@@ -311,7 +358,7 @@ def returned(task: StoredOptions) -> dict[str, object]:
             if (value := task.extras[option.place]) != option.unset:
                 shown[option.name] = option.show(value)
     for name, needed in _DEPENDENT:
-        if shown[needed] is None:
+        if not shown[needed]:
             shown[name] = None
     return shown
 

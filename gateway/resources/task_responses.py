@@ -59,13 +59,21 @@ class _ShownBackoff(TypedDict):
     jitter: Seconds
 
 
-class _ShownException(TypedDict):
-    attempt: Count
-    lease_token: LeaseToken
-    code_version: str | None
+class DescribedException(TypedDict):
     type: str | None
     traceback: str | None
     attributes: Annotated[object, Keywords(type="object")]
+
+
+class _ShownException(DescribedException):
+    attempt: Count
+    lease_token: LeaseToken
+    code_version: str | None
+
+
+class _ShownNotify(TypedDict):
+    type: str
+    on: list[Annotated[str, one_of(task_options.ENDINGS)]]
 
 
 class ReturnedOptions(TypedDict):
@@ -86,6 +94,9 @@ class ReturnedOptions(TypedDict):
     limits: dict[str, Count]
     unique: Annotated[str, one_of([UniqueAmong.WAITING, UniqueAmong.UNFINISHED])] | Seconds | None
     origin: Annotated[Id | None, "The task whose handler submitted this task."]
+    depends_on: list[Id]
+    on_dependency: Literal["cancel", "run"] | None
+    notify: _ShownNotify | None
 
 
 class _TaskIdentity(TypedDict):
@@ -125,6 +136,9 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
     waiting_for: _WaitingFor | None
     waiting_detail: str | None
     schedule: Annotated[str | None, "The schedule that submitted the task."]
+    parent: Annotated[Id | None, "The task of which this task is a step."]
+    step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
+    blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
 
 
 class BriefTask(TypedDict):
@@ -154,6 +168,7 @@ def shown_task(view: TaskView) -> TaskResponse:
     parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else _split(progress)
+    counts = view.step_counts
     return {
         "id": view.id,
         "type": view.type,
@@ -183,6 +198,9 @@ def shown_task(view: TaskView) -> TaskResponse:
         "waiting_for": view.waiting_for,
         "waiting_detail": view.waiting_detail,
         "schedule": view.schedule,
+        "parent": None if view.extras is None else view.extras.parent,
+        "step_counts": None if counts is None else {name.value: count for name, count in counts},
+        "blocked_on": list(view.blocked_on),
     }
 
 
@@ -204,12 +222,18 @@ def _split(report: Stored) -> tuple[Stored | None, Stored | None]:
 def _exception(
     attempt: int, lease_token: int, description: bytes, code_version: str | None
 ) -> _ShownException:
-    """The exception of a failed attempt. Fields that its worker omitted are null or empty."""
-    described: Any = decode_stored(description, Format.MSGPACK)
     return {
         "attempt": attempt,
         "lease_token": lease_token,
         "code_version": code_version,
+        **described_exception(description),
+    }
+
+
+def described_exception(description: bytes) -> DescribedException:
+    """A stored exception. Fields that its worker omitted are null or empty."""
+    described: Any = decode_stored(description, Format.MSGPACK)
+    return {
         "type": described.get("type"),
         "traceback": described.get("traceback"),
         "attributes": Stored(pack(described.get("attributes", {})), Format.MSGPACK),
@@ -222,6 +246,6 @@ def _task_bytes_max(task: TaskView) -> int:
     stored = (task.payload, task.progress, task.progress, task.result, *exceptions)
     return (
         AROUND_BYTES_MAX
-        + len(pack((task.spec, task.extras, task.error, task.waiting_detail)))
+        + len(pack((task.spec, task.extras, task.error, task.waiting_detail, task.blocked_on)))
         + sum(map(stored_bytes, stored))
     )

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated, TypedDict
 
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.access.roles import OPERATE
+from quorate.gateway.access.roles import OPERATE, Role
 from quorate.gateway.resources.submissions import type_options_of
 from quorate.gateway.resources.task_options import OPTIONS_OF_TYPE, check_type
 from quorate.gateway.schema import field_types
@@ -49,17 +51,37 @@ async def set_type_options(call: Call, body: Members) -> Reply[TypeChangesRespon
     """Replace the default options of task types. They apply when a submission omits an option."""
     service = call.service
     options = (
-        type_options_of(type_, each, service.defaults, service.rules)
+        type_options_of(type_, each, service.defaults)
         for type_, each in body[OPTIONS].items()
         if each.values
     )
     command = SetTypeOptions(tuple(body[OPTIONS]), tuple(options))
+    if any(each.notify for each in command.options):
+        await service.check_rules(STEPS_FROM, "types with notify")
     stored = (await service.replica.read(GetTypeOptions(command.types))).value
     differing = {each.type for each in set(stored) ^ set(command.options)}
     changes: TypeChangesResponse = {"changed": sorted(differing)}
     if body[DRY_RUN] or not differing:
         return Reply(changes)
     return Reply(changes, headers=write_headers(await service.propose(command)))
+
+
+def allowed_for_worker(call: Call, command: SetTypeOptions) -> SetTypeOptions | None:
+    """What the caller may store of the options that it registers.
+
+    Options affect all queues, so only a token for all queues may set them. `notify` submits tasks,
+    so a token without that role cannot set it: the type then keeps the `notify` that it has.
+    """
+    caller = current_caller()
+    if caller is not None and caller.is_limited:
+        return None
+    if caller is None or Role.SUBMIT in caller.roles:
+        return command
+    types = tuple(each.type for each in command.options if each.notify)
+    stored = call.service.replica.machine.answer(GetTypeOptions(types))
+    kept = {each.type: each.notify for each in stored}
+    options = tuple(each._replace(notify=kept.get(each.type)) for each in command.options)
+    return replace(command, options=options)
 
 
 def not_in_effect(call: Call, options: tuple[TypeOptions, ...]) -> list[str]:

@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,
@@ -33,6 +34,7 @@ from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, 
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources import submissions
+from quorate.gateway.resources.step_pages import check_step_name
 from quorate.gateway.resources.task_options import SUBMISSION, rules_needed
 from quorate.gateway.resources.task_responses import (
     GONE,
@@ -44,13 +46,19 @@ from quorate.gateway.resources.task_responses import (
 )
 from quorate.gateway.schema import field_types, metrics, openapi, positions, queries, trace_context
 from quorate.gateway.schema.field_types import Schema
-from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.headers import listed
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
-from quorate.gateway.schema.resource import EMPTY_BODY, LOCATION, OWN_QUEUES, Resource, path_id
+from quorate.gateway.schema.resource import (
+    LOCATION,
+    OWN_QUEUES,
+    Resource,
+    members_of,
+    path_id,
+)
 from quorate.gateway.schema.responses import (
     ClusterTime,
     Count,
@@ -368,18 +376,33 @@ async def get_task_path(call: Call, task_id: str) -> Reply[TaskPathResponse]:
     return Reply(path)
 
 
+FORCE = Field(
+    "force",
+    field_types.Check(
+        field_types.one_of({"true": True, "false": False}).read, field_types.boolean.schema
+    ),
+    "`true` ends the task and its descendants at once, even if they are running or have steps.",
+)
+FROM_STEP = Field(
+    "from", check_step_name, "Discard this step and all that were added later, except signals."
+)
+
+
 @resource.route(
     "DELETE",
     "/{id}",
     roles=OPERATE + SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
+    query=queries.query_of(lambda members: members, FORCE),
     statuses=[202],
-    problems=["task_unknown", "not_cancellable"],
+    problems=["task_unknown", "not_cancellable", "upgrade_pending"],
 )
-async def cancel(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
-    """Cancel a task. If the task is running, its worker is told to stop it."""
-    return await moved(call, Cancel(task_id))
+async def cancel(call: Call, task_id: str, query: Members) -> Reply[MovedTaskResponse]:
+    """Cancel a task. If the task is running or has steps, its handler is told to stop."""
+    if query[FORCE]:
+        await call.service.check_rules(STEPS_FROM, "force")
+    return await moved(call, Cancel(task_id, force=bool(query[FORCE])))
 
 
 @resource.route(
@@ -388,13 +411,15 @@ async def cancel(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
     roles=OPERATE,
     scope=OWN_QUEUES,
     retry=RetrySafety.NEVER,
-    body=EMPTY_BODY,
+    body=members_of(Shape("Retry", FROM_STEP)),
     statuses=[202],
-    problems=["task_unknown", "not_retryable"],
+    problems=["task_unknown", "not_retryable", "upgrade_pending"],
 )
-async def retry(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
-    """Retry a failed, cancelled or expired task."""
-    return await moved(call, Retry(task_id))
+async def retry(call: Call, task_id: str, body: Members) -> Reply[MovedTaskResponse]:
+    """Retry a failed, cancelled or expired task. It keeps its completed steps."""
+    if body.has(FROM_STEP):
+        await call.service.check_rules(STEPS_FROM, "a retry from a step")
+    return await moved(call, Retry(task_id, from_step=body.get(FROM_STEP, None)))
 
 
 async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[MovedTaskResponse]:

@@ -17,10 +17,10 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerView
 from quorate.cluster.state_machine.scheduling.workers import BLOCKED_SLOTS_FROM, CODE_VERSIONS_FROM
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.outcomes import BATCHES_FROM
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.tasks.suspects import HALVING_FROM
-from quorate.gateway.access.permits import is_for_all_queues
 from quorate.gateway.access.roles import OPERATE, READ, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.leases import LeasedTask, shown_lease
@@ -34,7 +34,7 @@ from quorate.gateway.resources.task_options import (
     check_tags,
     check_type,
 )
-from quorate.gateway.resources.task_types import check_options, not_in_effect
+from quorate.gateway.resources.task_types import allowed_for_worker, check_options, not_in_effect
 from quorate.gateway.schema import field_types, metrics, queries, timestamps
 from quorate.gateway.schema.field_types import number
 from quorate.gateway.schema.fields import Field, Members, Shape
@@ -116,6 +116,19 @@ CHILD_PROCESSES = Field(
     "worker only when it has lost five workers in a row, instead of two.",
     default=False,
 )
+STEPS = Field(
+    "steps",
+    field_types.boolean,
+    "Whether the worker continues a task from its saved steps. Only such workers get tasks to "
+    "which a worker has added steps.",
+    default=False,
+)
+STEPS_AGAIN = Field(
+    STEPS.name,
+    STEPS.check,
+    "Repeats `steps` of the registration, which a cluster cannot store before its upgrade.",
+    default=False,
+)
 OPTIONS = Field(
     "options",
     check_options,
@@ -133,6 +146,7 @@ REGISTRATION = Shape(
     CODE_VERSION,
     OPTIONS,
     CHILD_PROCESSES,
+    STEPS,
 )
 
 WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -147,7 +161,7 @@ HELD = Field(
     _check_tokens,
     "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
-WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD)
+WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN)
 
 LEASE_TOKENS = Field(
     "lease_tokens",
@@ -184,7 +198,7 @@ AHEAD = Field(
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN)
 
 
 class Registration(NamedTuple):
@@ -192,6 +206,7 @@ class Registration(NamedTuple):
 
     session: Register
     options: SetTypeOptions | None
+    runs_steps: bool  # Even if the cluster's version does not allow this in the session.
 
 
 def registration_of(
@@ -212,12 +227,13 @@ def registration_of(
         node=node,
         code_version=members.get(CODE_VERSION, None) if is_version_known else None,
         has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
+        runs_steps=members[STEPS] and rules >= STEPS_FROM,
     )
     named = members.get(OPTIONS, None)
     if named is None:
-        return Registration(session, None)
-    options = tuple(type_options_of(type_, each, defaults, rules) for type_, each in named.items())
-    return Registration(session, SetTypeOptions(types, options))
+        return Registration(session, None, members[STEPS])
+    options = tuple(type_options_of(type_, each, defaults) for type_, each in named.items())
+    return Registration(session, SetTypeOptions(types, options), members[STEPS])
 
 
 def _registration_of(body: Body) -> Registration:
@@ -230,14 +246,20 @@ def poll_of(body: object) -> PollRequest:
     members = WISH.parse(body)
     wait_seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
     return PollRequest(
-        members[WANTED_MAX], wait_seconds, members.get(REQUEST_ID, None), _held(members)
+        members[WANTED_MAX],
+        wait_seconds,
+        members.get(REQUEST_ID, None),
+        _held(members),
+        members[STEPS_AGAIN],
     )
 
 
 def _offering_of(body: Body) -> Offering:
     members = OFFER.parse(body.value)
     ahead = tuple((members.get(AHEAD, None) or {}).items())
-    return Offering(members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead)
+    return Offering(
+        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, members[STEPS_AGAIN]
+    )
 
 
 def _held(members: Members) -> tuple[int, ...] | None:
@@ -270,6 +292,7 @@ class WorkerResponse(TypedDict):
     tasks_processed: Count
     attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
     child_processes: Annotated[bool, "Whether all handlers run in child processes."]
+    steps: Annotated[bool, "Whether the worker gets tasks with steps."]
     code_version: str | None
     started_at: Time
     last_heartbeat: Time
@@ -289,7 +312,8 @@ class SessionResponse(TypedDict):
     ignored_options: NotRequired[
         Annotated[
             list[str],
-            "The types whose `options` are not in effect, because the token is limited to queues.",
+            "The types whose `options` are not in effect, because the token is limited to queues, "
+            "or lacks the role `submit` for their `notify`.",
         ]
     ]
 
@@ -336,18 +360,19 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageRe
 )
 async def register(call: Call, registration: Registration) -> Reply[SessionResponse]:
     """Register a worker, which starts its session."""
-    session, options = registration
-    # Options affect all queues, so only a token for all queues may set them.
-    allowed = options if is_for_all_queues() else None
-    async with call.service.type_options.registering(allowed, session.worker_id):
+    session, options, runs_steps = registration
+    allowed = options and allowed_for_worker(call, options)
+    async with call.service.registrations.registering(allowed, session.worker_id):
         committed = await call.service.propose(session)
+    if runs_steps and not session.runs_steps:
+        call.service.registrations.runs_steps(session.worker_id)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: SessionResponse = {
         "worker_id": committed.reply.worker_id,
         "lease_seconds": number(lease_ms),
         "heartbeat_seconds": number(lease_ms // HEARTBEATS_PER_LEASE),
     }
-    if options and not allowed and (ignored := not_in_effect(call, options.options)):
+    if options and allowed != options and (ignored := not_in_effect(call, options.options)):
         registered["ignored_options"] = ignored
     headers = write_headers(committed) | {"Location": f"/workers/{committed.reply.worker_id}"}
     return Reply(registered, 201, headers)
@@ -403,9 +428,11 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[Lease
     """Lease tasks to a worker. If there are none, the request waits."""
     service = call.service
     await service.check_worker(worker_id)
+    if request.runs_steps:
+        service.registrations.runs_steps(worker_id)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
-    tasks = [shown_lease(each) for each in committed.reply]
+    tasks = await time_slices.each(shown_lease, committed.reply)
     return Reply({"tasks": tasks}, headers=write_headers(committed))
 
 
@@ -424,6 +451,8 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[OfferRe
     service = call.service
     await service.check_worker(worker_id)
     index = await service.sessions.offer(worker_id, offering, call.outbox, service.timeout_seconds)
+    if offering.runs_steps:
+        service.registrations.runs_steps(worker_id)
     offered: OfferResponse = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
@@ -486,6 +515,7 @@ def _shown(view: WorkerView) -> WorkerResponse:
         "tasks_processed": view.tasks_processed,
         "attempts_failed": view.attempts_failed,
         "child_processes": view.has_child_processes,
+        "steps": view.runs_steps,
         "code_version": view.code_version,
         "started_at": timestamps.written(view.started_at_ms),
         "last_heartbeat": timestamps.written(view.last_heartbeat_ms),

@@ -6,7 +6,7 @@ A `Shape` lists the fields of one object. It refuses unknown fields and reports 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
@@ -61,12 +61,11 @@ class Shape:
         name: str,
         *fields: Field[Any],
         what: str = "the body",
-        unserved: Collection[str] = (),
         never_together: tuple[Field[Any], ...] = (),
         only_with: Mapping[str, str] = MappingProxyType({}),
         rule: Schema | None = None,
     ) -> None:
-        """*unserved* are field names that the API reserves but this version does not support.
+        """Declare the fields. Error messages call the object *what*.
 
         At most one of the fields *never_together* may be given. *only_with* maps a field to the
         field that must be given with it. *rule* is extra JSON Schema for other constraints between
@@ -75,7 +74,6 @@ class Shape:
         self.name = name
         self.fields = fields
         self.what = what
-        self._unserved = unserved
         self._never_together = never_together
         self._only_with = only_with
         self._rule = rule or {}
@@ -117,7 +115,7 @@ class Shape:
                 return members
             field = self._by_name.get(name)
             if field is None:
-                members.refuse(name[:_NAME_SHOWN_MAX], self._unknown(name))
+                members.refuse(name[:_NAME_SHOWN_MAX], "unknown field")
                 continue
             try:
                 members.values[name] = field.check.read(member)
@@ -159,11 +157,6 @@ class Shape:
         for name, other in self._only_with.items():
             if name in value and other not in value:
                 members.refuse(name, f"can only be given together with {other}")
-
-    def _unknown(self, name: str) -> str:
-        if name in self._unserved:
-            return "is not supported by this version of Quorate"
-        return "unknown field"
 
 
 class Members:

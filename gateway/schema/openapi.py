@@ -20,7 +20,7 @@ from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.problems import CONTENT_TYPE, PROBLEM_TYPES
 from quorate.gateway.schema.resource import Route, Stream
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import CONTENT_BYTES_MAX
+from quorate.gateway.server.calls import CONTENT_BYTES_MAX, BodyParser
 from quorate.gateway.server.streams import EVENT_STREAM
 from quorate.gateway.wire.encoding import Format
 from quorate.gateway.wire.frames import PATH, PROTOCOL
@@ -112,7 +112,7 @@ def _operation(route: Route) -> dict[str, Any]:
         "security": _security(route.roles),
     }
     if route.body is not None:
-        operation["requestBody"] = _body(route.body.shape, is_bulk=route.body.many is not None)
+        operation["requestBody"] = _body(route.body)
     return operation
 
 
@@ -166,11 +166,9 @@ def _is_own(route: Route) -> bool:
 
 
 def _path_parameters(route: Route) -> list[Schema]:
-    key = route.resource.key
     return [
         {"name": name, "in": "path", "required": True, "schema": key.schema}
-        for name in route.path_names
-        if key is not None
+        for name, key in route.path_parameters
     ]
 
 
@@ -185,18 +183,18 @@ def parameter(field: Field[Any], place: str) -> dict[str, Any]:
     return {"name": field.name, "in": place, "description": field.description, "schema": schema}
 
 
-def _body(shape: Shape, *, is_bulk: bool) -> Schema:
-    schema = shape.reference
+def _body(parser: BodyParser[Any]) -> Schema:
+    schema = parser.shape.reference
     # The schema of an NDJSON body. A JSON or msgpack body is an object with a list of tasks.
     lines = {"type": "string", "description": "One task per line."}
-    media = [*Format, LINES] if is_bulk else [*Format]
+    media = [*Format, LINES] if parser.takes_lines else [*Format]
     limit = (
         f"{BODY_BYTES_MAX >> 20} MiB and {VALUES_MAX:,} values at most."
-        if is_bulk
+        if parser.many is not None
         else f"{CONTENT_BYTES_MAX >> 20} MiB at most, not counting whitespace and escapes in JSON."
     )
     return {
-        "required": not shape.allows_empty,
+        "required": not parser.shape.allows_empty,
         "description": limit,
         "content": {each: {"schema": lines if each == LINES else schema} for each in media},
     }

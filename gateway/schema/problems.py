@@ -59,6 +59,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "lease_lost": ProblemType(409, "The lease is no longer valid"),
     "id_conflict": ProblemType(409, "The id is already in use"),
     "not_cancellable": ProblemType(409, "The task has already ended"),
+    "task_ended": ProblemType(409, "The task has ended, and takes no more signals"),
     "not_retryable": ProblemType(409, "Only failed, cancelled or expired tasks can be retried"),
     "not_removable": ProblemType(409, "The task is not a dead letter"),
     "limit_unused": ProblemType(409, "A task can pause only its own limits"),
@@ -83,6 +84,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "queue_full": ProblemType(429, "The queue has reached its maximum length"),
     "queues_full": ProblemType(429, "Too many queues are paused or have settings"),
     "schedules_full": ProblemType(429, "Too many schedules"),
+    "steps_full": ProblemType(429, "The task has too many steps to take a signal"),
     "limits_full": ProblemType(429, "Too many limits"),
     "overloaded": ProblemType(429, "The node is overloaded"),
     "backup_failed": ProblemType(500, "The node could not write the backup"),
@@ -102,6 +104,8 @@ _BY_STATUS = {
     413: "too_large",
     417: "expectation_failed",
 }
+# These refusals say that a field is invalid. Their details begin with its name.
+_OF_FIELDS = (Refusal.STEP_UNKNOWN, Refusal.DEPENDENCY_UNKNOWN)
 _RETRIED_LATER = tuple(
     code for code, problem_type in PROBLEM_TYPES.items() if problem_type.status in (429, 503)
 )
@@ -176,7 +180,11 @@ def invalid(errors: Sequence[FieldError]) -> Problem:
 
 
 def of_refusal(refused: Refused, headers: Mapping[str, str]) -> Problem:
-    """Convert a refusal from the state machine to a `Problem` with the same error code."""
+    """Convert a refusal from the state machine to a `Problem`, usually with the same code."""
+    if refused.refusal in _OF_FIELDS:
+        field, _, message = refused.detail.partition(": ")
+        errors = [FieldError(field, message)]
+        return Problem("invalid", refused.detail, errors=errors, headers=headers)
     return Problem(_code_of(refused.refusal), refused.detail, headers=headers)
 
 

@@ -31,9 +31,9 @@ class QueryParser(Generic[T_co]):
     parse: Callable[[Mapping[str, object]], T_co]
 
 
-def query_shape(*fields: Field[Any], unserved: frozenset[str] = frozenset()) -> Shape:
+def query_shape(*fields: Field[Any]) -> Shape:
     """The shape of a query. It needs no name, because OpenAPI lists each parameter separately."""
-    return Shape("", *fields, what="the query", unserved=unserved)
+    return Shape("", *fields, what="the query")
 
 
 def query_of(convert: Callable[[Members], T_co], *fields: Field[Any]) -> QueryParser[T_co]:

@@ -37,7 +37,7 @@ LOCATION: Schema = {
     "Location": {"description": "Path of the new resource.", "schema": {"type": "string"}}
 }
 
-# A handler takes the call, then the path's parameter if there is one, and then the parsed query or
+# A handler takes the call, then the path's parameters if it has any, and then the parsed query or
 # body if there is one. mypy checks the type of the last, and `Route` the others.
 _Replied = Awaitable[Reply[Any]]
 RouteHandler = (
@@ -45,6 +45,7 @@ RouteHandler = (
     | Callable[[Call, str], _Replied]
     | Callable[[Call, T], _Replied]
     | Callable[[Call, str, T], _Replied]
+    | Callable[[Call, str, str, T], _Replied]
 )
 StreamHandler = Callable[[web.Request, Service], Awaitable[web.StreamResponse]]
 MetricsReader = Callable[[Service], Iterable[Metric]]
@@ -90,8 +91,8 @@ def path_id(code: str) -> PathParameter:
     return PathParameter(field_types.uuid.schema, read)
 
 
-def _path_name() -> PathParameter:
-    check = field_types.name()
+def path_name(check: field_types.Check[str]) -> PathParameter:
+    """A name that passes *check*. Any other gets a 422 error."""
 
     def read(written: str) -> str:
         try:
@@ -102,7 +103,7 @@ def _path_name() -> PathParameter:
     return PathParameter(check.schema, read)
 
 
-PATH_NAME = _path_name()
+PATH_NAME = path_name(field_types.name())
 
 
 def members_of(shape: Shape) -> BodyParser[Members]:
@@ -131,6 +132,7 @@ class Route:
     retry: RetrySafety
     query: QueryParser[Any]
     body: BodyParser[Any] | None = None
+    inner_key: PathParameter | None = None  # Reads the second parameter of the path.
     since: Feature = ANY_VERSION
     statuses: Sequence[int]  # All that have the handler's response as their body.
     problems: Sequence[str]  # Error codes in addition to those common to all routes.
@@ -155,6 +157,12 @@ class Route:
         """The names of the path's parameters."""
         return tuple(re.findall(r"{(\w+)}", self.path))
 
+    @cached_property
+    def path_parameters(self) -> tuple[tuple[str, PathParameter], ...]:
+        """The path's parameters, each with its name."""
+        keys = [key for key in (self.resource.key, self.inner_key) if key is not None]
+        return tuple(zip(self.path_names, keys[: len(self.path_names)], strict=True))
+
     @property
     def summary(self) -> str:
         """The first paragraph of the handler's docstring."""
@@ -168,8 +176,8 @@ class Route:
     @cached_property
     def handler(self) -> Handler:
         """Checks a call's scope, query, path, body and version, in this order, and answers it."""
-        function, query, body, key = self.function, self.query, self.body, self.resource.key
-        name = next(iter(self.path_names), None)
+        function, query, body = self.function, self.query, self.body
+        last_to_first = self.path_parameters[::-1]
         needs_all_queues = self.scope is ALL_QUEUES
         passes_query, passes_body = self._passes_query, self._passes_body
         feature, first_version = self.since
@@ -182,7 +190,7 @@ class Route:
                 arguments = (query.parse(call.query),)
             elif query is NO_QUERY and call.query:
                 query.parse(call.query)
-            if name is not None and key is not None:
+            for name, key in last_to_first:
                 arguments = (key.read(call.path[name]), *arguments)
             if body is not None:
                 parsed = await call.parse(body)
@@ -257,7 +265,8 @@ class Resource:
         scope: QueueScope,
         retry: RetrySafety,
         body: BodyParser[T] | None = None,
-        query: QueryParser[None] = NO_QUERY,
+        query: QueryParser[T] = NO_QUERY,
+        inner_key: PathParameter | None = None,
         since: Feature | None = None,
         statuses: Sequence[int] = (200,),
         problems: Sequence[str] = (),
@@ -283,6 +292,7 @@ class Resource:
                 retry=retry,
                 query=query,
                 body=body,
+                inner_key=inner_key,
                 since=since,
                 statuses=statuses,
                 problems=(*problems, "upgrade_pending") if since.first_version else problems,

@@ -70,12 +70,16 @@ class BodyParser(Generic[T_co]):
 
     shape: Shape
     parse: Callable[[Body], T_co]
-    # For a batch, the field with the list of tasks. A batch may be larger than other bodies, and
-    # may have one task per line.
+    # For a batch, the field with the list of tasks or steps. It may be larger than other bodies.
     many: str | None = None
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
+
+    @property
+    def takes_lines(self) -> bool:
+        """Whether the body may have one item per line, because it has no other field."""
+        return self.many is not None and len(self.shape.fields) == 1
 
 
 class Call(ABC):
@@ -147,7 +151,7 @@ class HttpCall(Call):
         may_be_omitted = parser.reads_empty or parser.shape.allows_empty
         if may_be_omitted and not self._request.can_read_body:
             return parse(Body({}, Format.JSON, self))  # Content-Type does not matter then.
-        media = _media_of(self._request, is_bulk=many is not None)
+        media = _media_of(self._request, takes_lines=parser.takes_lines)
         with bodies.reading(self._request) as reader:
             content = await reader.content()
             renewed_caller()  # A body can take minutes to arrive.
@@ -242,7 +246,7 @@ def _accepted(header: str) -> Format:
     raise Problem("not_acceptable", f"Accept: {header[:100]!r} matches neither {served}")
 
 
-def _media_of(request: web.Request, *, is_bulk: bool) -> str:
+def _media_of(request: web.Request, *, takes_lines: bool) -> str:
     """The media type of the body; JSON if there is no Content-Type."""
     coding = request.headers.get("Content-Encoding", "identity").strip().lower()
     if coding != "identity":
@@ -257,7 +261,7 @@ def _media_of(request: web.Request, *, is_bulk: bool) -> str:
         detail = f"Content-Type has {len(given):,} characters, the limit is {MEDIA_CHARACTERS_MAX}"
         raise Problem("unsupported_media_type", detail)
     charset = (request.charset or "utf-8").lower()
-    taken = (*Format, LINES) if is_bulk else tuple(Format)
+    taken = (*Format, LINES) if takes_lines else tuple(Format)
     if request.content_type in taken and charset in ("utf-8", "utf8"):
         return request.content_type
     hint = f"; send the header Content-Type: {Format.JSON}" if request.content_type == FORM else ""

@@ -26,7 +26,7 @@ from quorate.gateway.access.permits import current_caller, renewed_caller, while
 from quorate.gateway.access.signatures import signed
 from quorate.gateway.delivery.long_poll import Polls
 from quorate.gateway.delivery.notifier import Notifier
-from quorate.gateway.delivery.type_options import RegisteredOptions
+from quorate.gateway.delivery.registrations import Registrations
 from quorate.gateway.delivery.worker_push import Sessions
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.outcomes import accepted
@@ -102,7 +102,7 @@ class Service:
     polls: Polls = field(init=False)
     sessions: Sessions = field(init=False)
     readiness: Readiness = field(init=False)
-    type_options: RegisteredOptions = field(init=False)
+    registrations: Registrations = field(init=False)
     member_views: MemberViews = field(init=False)
     recorder: Recorder = field(init=False)
     now: Callable[[], float] = field(init=False)  # The clock of the event loop.
@@ -112,7 +112,7 @@ class Service:
         self.sessions = Sessions(self.replica, self.notifier)
         self.polls = Polls(self.replica, self.notifier)
         self.readiness = Readiness(self.replica, self.notifier)
-        self.type_options = RegisteredOptions(self.replica)
+        self.registrations = Registrations(self.replica)
         self.member_views = MemberViews(self.replica, self.authenticator.peers)
         self.recorder = Recorder(self.replica, self.notifier)
 

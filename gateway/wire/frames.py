@@ -7,8 +7,7 @@ A message is one msgpack array of frames. Each frame is an array `[kind, …]`:
     to the client      ["reply", number, status, value, index]
                        ["leased", [lease, …]]  ["orders", {…}]  ["gone", code]  ["leaving"]
 
-Old nodes, which speak only the subprotocol `PROTOCOL`, refuse some newer fields of calls.
-`without_later_members` removes these fields. Newer nodes select the subprotocol `PROTOCOL_1_1`.
+Nodes with an earlier subprotocol refuse some newer calls and fields: see `client/older_nodes.py`.
 """
 
 from __future__ import annotations
@@ -22,37 +21,10 @@ from msgspec import Raw, Struct
 
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, pack
 
-_LATER_MEMBERS: Mapping[str, frozenset[str]] = {
-    "submit": frozenset({"argument"}),
-    "register": frozenset({"options", "code_version", "child_processes"}),
-    "offer": frozenset({"ahead"}),
-    "fail": frozenset({"started", "exception"}),
-    "heartbeat": frozenset({"blocked_slots"}),
-}
-
-
-def without_later_members(name: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the call's *body* without the newer fields that old nodes would refuse."""
-    return without_members(name, body, _LATER_MEMBERS)
-
-
-def without_members(
-    name: str, body: Mapping[str, Any], by_call: Mapping[str, frozenset[str]]
-) -> Mapping[str, Any]:
-    """Return *body* without the fields that *by_call* lists. A batch loses those of `submit`."""
-    if name == "submit_batch":
-        tasks = [without_members("submit", task, by_call) for task in body["tasks"]]
-        return {**body, "tasks": tasks}
-    dropped = by_call.get(name)
-    if dropped is None or dropped.isdisjoint(body):
-        return body
-    return {member: value for member, value in body.items() if member not in dropped}
-
-
 PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
-PROTOCOL_1_1 = "quorate.1.1"  # Nodes with this subprotocol accept the fields in `_LATER_MEMBERS`.
-PROTOCOLS = (PROTOCOL_1_1, PROTOCOL)  # In order of preference.
+NEWEST_PROTOCOL = "quorate.1.2"
+PROTOCOLS = (NEWEST_PROTOCOL, "quorate.1.1", PROTOCOL)  # In order of preference.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
 # or to the client. Clients accept pongs without a ping (RFC 6455, §5.5.3).
 ARRIVING = b"arriving"

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.client.connection import Connection
-from quorate.gateway.delivery.type_options import RegisteredOptions
+from quorate.gateway.delivery.registrations import Registrations
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
 from tests.cluster.conftest import SlowDisk, cluster  # noqa: F401 - A fixture.
@@ -181,7 +181,7 @@ async def test_a_registration_that_fails_after_its_options_has_an_unknown_outcom
     options = SetTypeOptions(("a",), (TypeOptions("a", queue="elsewhere"),))
 
     with pytest.raises(OutcomeUnknown, match="options of the task types were stored"):
-        async with RegisteredOptions(node).registering(options, new_id()):
+        async with Registrations(node).registering(options, new_id()):
             raise NoQuorum("no leader")
 
 

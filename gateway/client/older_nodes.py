@@ -1,0 +1,68 @@
+"""What the nodes of earlier releases do not know. Their subprotocol tells which release they are.
+
+Nodes refuse unknown fields. So a call loses the fields that it can do without, and a call that
+needs a newer node gets the answer that such a node gives before the cluster upgrade. Does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from quorate.gateway.wire.frames import PROTOCOL
+
+Body = Mapping[str, Any]
+_Members = Mapping[str, frozenset[str]]  # Fields, by the name of their call.
+
+_OPTIONAL_FROM_1_1: _Members = {
+    "submit": frozenset({"argument"}),
+    "register": frozenset({"options", "code_version", "child_processes"}),
+    "offer": frozenset({"ahead"}),
+    "fail": frozenset({"started", "exception"}),
+    "heartbeat": frozenset({"blocked_slots"}),
+}
+_OPTIONAL_FROM_1_2: _Members = {
+    "register": frozenset({"steps"}),
+    "offer": frozenset({"steps"}),
+    "lease": frozenset({"steps"}),
+    "fail": frozenset({"cancelled"}),
+}
+_NEEDED_FROM_1_2: _Members = {
+    "submit": frozenset({"depends_on", "on_dependency", "notify"}),
+    "cancel": frozenset({"force"}),
+    "retry": frozenset({"from"}),
+}
+_CALLS_FROM_1_2 = frozenset({"steps", "add_steps", "suspend", "restart", "signal"})
+
+UPGRADE_PENDING: Body = {
+    "code": "upgrade_pending",
+    "detail": "workflows cannot be used yet: first install this version on all nodes, then run "
+    "`quorate cluster upgrade`",
+}
+
+
+def for_older_node(name: str, body: Body, protocol: str | None) -> Body | None:
+    """Return *body* for a node with an earlier *protocol*, or None if the node cannot serve it."""
+    if name in _CALLS_FROM_1_2 or without_members(name, body, _NEEDED_FROM_1_2) != body:
+        return None
+    body = without_members(name, body, _OPTIONAL_FROM_1_2)
+    if protocol == PROTOCOL:
+        return without_members(name, body, _OPTIONAL_FROM_1_1)
+    if name == "register" and "options" in body:
+        options = {type_: _without(each, {"notify"}) for type_, each in body["options"].items()}
+        return {**body, "options": options}
+    return body
+
+
+def without_members(name: str, body: Body, by_call: _Members) -> Body:
+    """Return *body* without the fields that *by_call* lists. A batch loses those of `submit`."""
+    if name == "submit_batch":
+        tasks = [without_members("submit", task, by_call) for task in body["tasks"]]
+        return body if tasks == list(body["tasks"]) else {**body, "tasks": tasks}
+    return _without(body, by_call.get(name, frozenset()))
+
+
+def _without(body: Body, dropped: set[str] | frozenset[str]) -> Body:
+    if dropped.isdisjoint(body):
+        return body
+    return {member: value for member, value in body.items() if member not in dropped}

@@ -1,0 +1,141 @@
+"""Store what workers register besides their sessions: options of types, and that they run steps.
+
+What the cluster's state machine version does not have yet is kept in memory here, and proposed
+after the cluster upgrade.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Hashable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple
+
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.model import WorkerStatus
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker
+from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
+from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.gateway.schema.outcomes import after_step
+
+LOOK_SECONDS = 0.25
+WAITING_MAX = 1_000  # For each kind of waiting command. If there are more, the oldest is dropped.
+
+_log = logging.getLogger(__name__)
+
+_Make = Callable[[], Command[Any] | None]  # Returns None if the command is no longer needed.
+
+
+class _Waiting(NamedTuple):
+    """Commands of one kind that wait for a version, by what they change."""
+
+    version: int
+    commands: dict[Hashable, _Make]
+
+
+class Registrations:
+    """What workers have registered through this node."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._options = _Waiting(OPTIONS_KEPT_FROM, {})
+        self._notifications = _Waiting(STEPS_FROM, {})
+        self._step_workers = _Waiting(STEPS_FROM, {})
+        self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
+
+    @asynccontextmanager
+    async def registering(
+        self, command: SetTypeOptions | None, worker_id: str
+    ) -> AsyncIterator[None]:
+        """Store the options, if any, of the worker that the body of this context registers.
+
+        They are stored first, so that they apply once the worker is listed. The options of a lost
+        worker, whose registration will be refused, are ignored.
+
+        Raises:
+            QuorateError: see `Replica.propose`; storing the same options again is safe.
+        """
+        machine = self._replica.machine
+        worker = None if command is None else machine.answer(GetWorker(worker_id))
+        if command is None or (worker is not None and worker.status is WorkerStatus.LOST):
+            yield
+            return
+        known = self._without_later_options(command)
+        if machine.version >= OPTIONS_KEPT_FROM:
+            await self._replica.propose(known)
+            with after_step("the options of the task types were stored"):
+                yield
+        else:
+            yield
+            self._keep(self._options, known.types, lambda: known)
+
+    def runs_steps(self, worker_id: str) -> None:
+        """See to it that a worker gets tasks with steps, if it has registered without them."""
+        worker = self._replica.machine.answer(GetWorker(worker_id))
+        if worker is None or not worker.runs_steps:  # This node may not know the worker yet.
+            self._keep(self._step_workers, worker_id, partial(self._with_steps, worker_id))
+
+    async def close(self) -> None:
+        """Stop waiting for the cluster upgrade."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    def _without_later_options(self, command: SetTypeOptions) -> SetTypeOptions:
+        """Return *command* as the cluster's version allows it, and keep the rest for later."""
+        for type_ in (*command.types, *(each.type for each in command.options)):
+            self._notifications.commands.pop(type_, None)
+        if self._replica.machine.version >= STEPS_FROM:
+            return command
+        for each in command.options:
+            if each.notify is not None:
+                self._keep(self._notifications, each.type, partial(self._with_notify, each))
+        options = tuple(each._replace(notify=None) for each in command.options)
+        return replace(command, options=options)
+
+    def _with_notify(self, options: TypeOptions) -> SetTypeOptions | None:
+        stored = self._replica.machine.answer(GetTypeOptions((options.type,)))
+        is_replaced = options._replace(notify=None) not in stored
+        return None if is_replaced else SetTypeOptions((options.type,), (options,))
+
+    def _with_steps(self, worker_id: str) -> Register | None:
+        worker = self._replica.machine.answer(GetWorker(worker_id))
+        if worker is None or worker.runs_steps or worker.status is WorkerStatus.LOST:
+            return None
+        served = (worker.queues, worker.types, worker.tags)
+        return Register(worker_id, worker.name, *served, worker.slots, worker.node, runs_steps=True)
+
+    def _keep(self, waiting: _Waiting, key: Hashable, make: _Make) -> None:
+        commands = waiting.commands
+        commands.pop(key, None)
+        commands[key] = make
+        if len(commands) > WAITING_MAX:
+            del commands[next(iter(commands))]
+        if self._task is None:
+            self._task = asyncio.create_task(self._store_later())
+
+    async def _store_later(self) -> None:
+        kinds = (self._options, self._notifications, self._step_workers)
+        while any(kind.commands for kind in kinds):
+            await asyncio.sleep(LOOK_SECONDS)
+            try:
+                for kind in kinds:
+                    await self._store(kind)
+            except QuorateError as error:
+                _log.info("storing what workers have registered failed, retrying: %s", error)
+        self._task = None
+
+    async def _store(self, waiting: _Waiting) -> None:
+        while waiting.commands and self._replica.machine.version >= waiting.version:
+            key, make = next(iter(waiting.commands.items()))
+            if (command := make()) is not None:
+                await self._replica.propose(command)
+            if waiting.commands.get(key) is make:
+                del waiting.commands[key]

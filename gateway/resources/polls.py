@@ -1,0 +1,77 @@
+"""Long polls of readers that follow one task with a cursor."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.queries import Query
+from quorate.gateway.access.scopes import unknown_task
+from quorate.gateway.schema import field_types, queries
+from quorate.gateway.schema.field_types import Check
+from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema.queries import WAIT_SECONDS_MAX, Reading
+from quorate.gateway.server.service import Service
+
+A = TypeVar("A")
+
+WAIT = Field(
+    "wait",
+    field_types.decimal_text(field_types.wait_seconds),
+    f"Seconds to wait if there is nothing new; {WAIT_SECONDS_MAX:g} at most.",
+    default=0,
+)
+
+
+class Poll(NamedTuple):
+    cursor: str | None
+    wait_seconds: float
+    reading: Reading
+
+
+def check_cursor(pattern: str) -> Check[str]:
+    matches = re.compile(pattern).fullmatch
+
+    def read(value: object) -> str:
+        if isinstance(value, str) and matches(value):
+            return value
+        given = field_types.shown(value)
+        raise field_types.refused(f"must be the `next` value of an earlier response, not {given}")
+
+    return Check(read, {"type": "string", "pattern": f"^{pattern}$"})
+
+
+def cursor_field(pattern: str, description: str) -> Field[str]:
+    return Field("cursor", check_cursor(pattern), description)
+
+
+def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
+    def poll_of(members: Members) -> Poll:
+        seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
+        return Poll(members.get(cursor, None), seconds, queries.reading_of(members))
+
+    return queries.query_of(poll_of, cursor, WAIT, *queries.FRESHNESS)
+
+
+async def read_news(
+    service: Service,
+    task_id: str,
+    query: Query[A | None],
+    poll: Poll,
+    is_news: Callable[[A], bool],
+) -> Answered[A | None]:
+    """Answer *query* after each event of the task, until the answer is news or the wait is over."""
+    until = service.now() + poll.wait_seconds
+    with service.notifier.task_changing(task_id) as wakeup:
+        answered = await service.read(query, poll.reading)
+        while answered.value is not None and not is_news(answered.value):
+            if service.is_stopping or service.now() >= until:
+                break
+            async with service.while_visible(query, unknown_task(task_id)):
+                if not await wakeup.wait(until):
+                    break
+            since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
+            answered = await service.read(query, since)
+        return answered

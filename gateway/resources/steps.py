@@ -1,0 +1,239 @@
+"""`/tasks/{id}/steps`, `/suspend`, `/restart` and `/signals`: the routes of workflows."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Literal, NotRequired, TypedDict, cast
+
+from quorate.cluster.state_machine.model import FINAL
+from quorate.cluster.state_machine.step_values import (
+    SIGNAL_PREFIX,
+    STEPS_FROM,
+    STEPS_MAX,
+    StepCursor,
+    StepPage,
+)
+from quorate.cluster.state_machine.workflows.commands import Restart, Signal, Suspend
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.roles import READ, SUBMIT, WORK
+from quorate.gateway.resources import polls
+from quorate.gateway.resources.attempts import LEASE_PROBLEMS, LEASE_TOKEN, SettledResponse, settled
+from quorate.gateway.resources.new_steps import ADDING, KNOWN, Adding
+from quorate.gateway.resources.polls import Poll
+from quorate.gateway.resources.step_pages import (
+    CURSOR,
+    SIGNAL_NAME,
+    StepPageResponse,
+    check_signal_name,
+    check_step_name,
+    cursor_of,
+    shown_page,
+)
+from quorate.gateway.resources.submissions import bounded
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.schema import field_types
+from quorate.gateway.schema.field_types import Check
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import after_step, known, read_headers, write_headers
+from quorate.gateway.schema.resource import OWN_QUEUES, Feature, Resource, members_of, path_name
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.wire.encoding import encode
+
+FEATURE = Feature("steps and signals", STEPS_FROM)
+resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
+
+# Reading and adding steps.
+
+AFTER = polls.cursor_field(
+    CURSOR, "The `next` value of the previous response. Without it, all steps are read."
+)
+
+
+@resource.get(
+    "/{id}/steps",
+    roles=READ + SUBMIT + WORK,
+    scope=OWN_QUEUES,
+    query=polls.polling(AFTER),
+    problems=["task_unknown", "upgrade_pending"],
+)
+async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[StepPageResponse]:
+    """Get the steps that were added or ended after a cursor, or wait for a change.
+
+    A change of the task's status or progress ends the wait too.
+    """
+    await call.service.check_rules(FEATURE.first_version, FEATURE.name)
+    query = GetSteps(task_id, cursor_of(poll.cursor))
+    first: StepPage | None = None
+
+    def is_news(page: StepPage) -> bool:
+        nonlocal first
+        first = first or page
+        is_reset = page.after != query.after
+        return bool(page.steps) or is_reset or page.status in FINAL or page != first
+
+    answered = await polls.read_news(call.service, task_id, query, poll, is_news)
+    headers = read_headers(answered, poll.reading)
+    return Reply(shown_page(known(answered.value, "task", task_id, headers)), headers=headers)
+
+
+@resource.route(
+    "POST",
+    "/{id}/steps",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=ADDING,
+    problems=[*LEASE_PROBLEMS, "cluster_full"],
+)
+async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageResponse]:
+    """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""
+    command = adding(task_id)
+    if command.tasks and (caller := renewed_caller()) is not None:
+        caller.check_roles(SUBMIT)
+    committed = await call.service.propose(command)
+    query = GetSteps(task_id, cast("StepCursor | None", command.cursor))
+    with after_step("the steps were added"):
+        answered = await call.service.read_after(query, committed.index)
+    headers = read_headers(answered)
+    return Reply(shown_page(known(answered.value, "task", task_id, headers)), 200, headers)
+
+
+# Ending a run.
+
+UNTIL_NAMES_MAX = 2 * STEPS_MAX
+_SIGNAL_STEP = re.compile(rf"{SIGNAL_PREFIX}{SIGNAL_NAME}#[1-9][0-9]*")
+
+
+def _awaited(value: object) -> str:
+    """A step's name. No signal would ever get a name of another form than `_SIGNAL_STEP`."""
+    name = check_step_name.read(value)
+    if name.startswith(SIGNAL_PREFIX) and not _SIGNAL_STEP.fullmatch(name):
+        raise field_types.refused(f"must be like signal:approved#1, not {field_types.shown(name)}")
+    return name
+
+
+def _check_until() -> Check[tuple[tuple[str, ...], ...]]:
+    names = field_types.list_of(Check(_awaited, check_step_name.schema), items_max=UNTIL_NAMES_MAX)
+    lists = field_types.list_of(names, items_min=1, items_max=UNTIL_NAMES_MAX)
+
+    def read(value: object) -> tuple[tuple[str, ...], ...]:
+        until = lists(value)
+        count = sum(map(len, until))
+        if count > UNTIL_NAMES_MAX:
+            raise field_types.refused(f"has {count:,} names, the limit is {UNTIL_NAMES_MAX:,}")
+        return until
+
+    return Check(read, lists.schema)
+
+
+UNTIL = Field(
+    "until",
+    _check_until(),
+    f"Lists of step names, {UNTIL_NAMES_MAX:,} names in all. The task runs again when all steps of "
+    "one list have ended. Only the steps of signals need not exist yet.",
+    is_required=True,
+)
+KEPT = Field(
+    KNOWN.name,
+    KNOWN.check,
+    "The cursor up to which this worker keeps the steps. Its next leases of the task omit them.",
+)
+CHECKPOINT = Field("checkpoint", field_types.anything, "For the next run; 1 MiB at most.")
+SIGNALS_READ = Field(
+    "read",
+    field_types.object_of(
+        check_signal_name, field_types.integer(0, STEPS_MAX), entries_max=STEPS_MAX
+    ),
+    "How many signals of each name the handler has read. The others are kept.",
+    default={},
+)
+RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
+
+# A lease token, the new progress and its format, and the signals that were read.
+_Restarting = tuple[int, bytes | None, str, tuple[tuple[str, int], ...]]
+
+
+def _restart_of(body: Body) -> _Restarting:
+    members, progress = RESTART.parse(body.value), None
+    if members[CHECKPOINT] is not None:
+        written = encode({CHECKPOINT.name: members[CHECKPOINT]}, body.written_in)
+        progress = bounded(written, CHECKPOINT.name)
+    read = tuple(members[SIGNALS_READ].items())
+    return members[LEASE_TOKEN], progress, str(body.written_in), read
+
+
+@resource.route(
+    "POST",
+    "/{id}/suspend",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("Suspension", LEASE_TOKEN, UNTIL, KEPT)),
+    problems=LEASE_PROBLEMS,
+)
+async def suspend(call: Call, task_id: str, body: Members) -> Reply[SettledResponse]:
+    """End a run, and block the task until some of its steps have ended. This uses no attempt."""
+    command = Suspend(task_id, body[LEASE_TOKEN], body[UNTIL], cursor_of(body[KEPT]))
+    return settled(await call.service.propose(command))
+
+
+@resource.route(
+    "POST",
+    "/{id}/restart",
+    roles=WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=BodyParser(RESTART, _restart_of),
+    problems=[*LEASE_PROBLEMS, "cluster_full"],
+)
+async def restart(call: Call, task_id: str, restarting: _Restarting) -> Reply[SettledResponse]:
+    """End a run, and queue the task with no steps but its dependencies and unread signals."""
+    return settled(await call.service.propose(Restart(task_id, *restarting)))
+
+
+# Signals.
+
+DATA = Field("data", field_types.anything, "Any value; null if omitted; 1 MiB at most.")
+SIGNAL_ID = Field(
+    "id",
+    field_types.text(characters_max=255),
+    "Any text. A signal with the id of one of the task's newest 1,000 signals is not stored again.",
+)
+SIGNAL = Shape("Signal", DATA, SIGNAL_ID)
+
+_Sent = tuple[bytes, str, str | None]  # The data, its format, and the signal's id.
+
+
+def _signal_of(body: Body) -> _Sent:
+    members = SIGNAL.parse(body.value)
+    payload = bounded(encode(members[DATA], body.written_in), DATA.name)
+    return payload, str(body.written_in), members.get(SIGNAL_ID, None)
+
+
+class SignalledResponse(TypedDict):
+    step: Annotated[str, "The step that stores the signal, such as `signal:approved#1`."]
+    duplicate: NotRequired[Annotated[Literal[True], "The signal had already been stored."]]
+
+
+# Over `/connect`, path and body share one map, in which `id` is the signal's.
+@resource.route(
+    "POST",
+    "/{task_id}/signals/{name}",
+    roles=SUBMIT,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    inner_key=path_name(check_signal_name),
+    body=BodyParser(SIGNAL, _signal_of),
+    statuses=[201, 200],
+    problems=["task_unknown", "task_ended", "steps_full", "cluster_full"],
+)
+async def signal(call: Call, task_id: str, name: str, sent: _Sent) -> Reply[SignalledResponse]:
+    """Send a signal to an unfinished task."""
+    committed = await call.service.propose(Signal(task_id, name, *sent))
+    step, headers = committed.reply.step, write_headers(committed)
+    if committed.reply.is_duplicate:
+        return Reply({"step": step, "duplicate": True}, 200, headers)
+    return Reply({"step": step}, 201, headers)
