@@ -1,0 +1,167 @@
+"""Webhooks reach a receiver on this host, which verifies them with the reference library."""
+
+import base64
+import json
+import os
+import ssl
+import threading
+from datetime import datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+import trustme
+from standardwebhooks import Webhook, WebhookVerificationError
+
+from quorate import Context
+from quorate.node.worker import webhooks
+from quorate.node.worker.webhooks import DeliveryFailed, webhook
+
+OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
+
+
+class Answer(BaseHTTPRequestHandler):
+    """Gives the server's next answer: a status, or raw bytes. It repeats the path where it can."""
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["content-length"]))
+        self.server.requests.append((body, dict(self.headers)))
+        answer = self.server.answers.pop(0) if self.server.answers else 204
+        if answer == "never":
+            self.rfile.read()
+        elif isinstance(answer, bytes):
+            self.wfile.write(answer)
+        else:
+            self.send_response_only(answer, self.path)
+            self.send_header("location", self.path)
+            self.end_headers()
+
+
+@pytest.fixture
+def receiver(monkeypatch):
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    with HTTPServer(("127.0.0.1", 0), Answer) as server:
+        server.requests, server.answers = [], []
+        server.url = f"http://ann:hidden@127.0.0.1:{server.server_port}/hidden?key=hidden"
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def deliver(quorate_cluster, receiver):
+    """Submit a webhook, and return its task after the last attempt."""
+
+    def run(data=None, **options):
+        hook = webhook("hooks.billing", **{"url": receiver.url, "secrets": [OLD], **options})
+        quorate_cluster.serve(hook)
+        handle = hook.submit(data)
+        quorate_cluster.run_until_idle(raise_failures=False)
+        return handle.task()
+
+    return run
+
+
+def assert_nothing_leaks(stored):
+    assert not [text for text in ("hidden", "127.0.0.1", OLD[6:]) if text in json.dumps(stored)]
+
+
+def test_each_secret_verifies_a_delivery(deliver, receiver):
+    stored = deliver({"data": "Grüße 😀", "file": b"\0"}, secrets=[OLD, NEW.rstrip("=") + "\n"])
+
+    ((body, headers),) = receiver.requests
+    message = Webhook(OLD).verify(body, headers)
+    assert Webhook(NEW).verify(body, headers) == message
+    assert datetime.fromisoformat(message.pop("timestamp")).utcoffset() == timedelta()
+    data = {"data": "Grüße 😀", "file": {"$bytes": "AA=="}}
+    assert message == {"type": "hooks.billing", "data": data}
+    assert (stored["id"], stored["status"]) == (headers["webhook-id"], "completed")
+    with pytest.raises(WebhookVerificationError):
+        Webhook(b"another secret").verify(body, headers)
+
+
+def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receiver):
+    receiver.answers = [500] * 13
+
+    stored = deliver()
+
+    began, ended = (datetime.fromisoformat(stored[at]) for at in ("created_at", "finished_at"))
+    assert timedelta(days=2) < ended - began < timedelta(days=3)
+    assert (stored["status"], len(receiver.requests)) == ("failed", 12)
+    assert len({(body, headers["webhook-id"]) for body, headers in receiver.requests}) == 1
+
+
+@pytest.mark.parametrize(
+    ("answer", "requests", "error"),
+    [
+        (410, 1, "status 410"),
+        (404, 2, "status 404"),
+        (307, 2, "status 307; redirects are not followed"),
+        (b"", 2, "the request failed: AnswerNotReceived"),
+        (b"/hidden is not HTTP\r\n\r\n", 2, "the request failed: ClientResponseError"),
+    ],
+)
+def test_an_error_does_not_contain_the_address(deliver, receiver, answer, requests, error):
+    receiver.answers = [answer] * 2
+
+    stored = deliver(max_attempts=2)
+
+    assert (stored["status"], len(receiver.requests)) == ("failed", requests)
+    assert error in stored["error"]
+    assert_nothing_leaks(stored)
+
+
+def test_a_refused_connection_is_explained(deliver, receiver):
+    receiver.shutdown()
+    receiver.server_close()
+
+    stored = deliver(max_attempts=1)
+
+    assert stored["error"] == "DeliveryFailed: the request failed: Connection refused"
+    assert_nothing_leaks(stored)
+
+
+def test_an_unknown_certificate_is_refused(deliver, receiver):
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    trustme.CA().issue_cert("127.0.0.1").configure_cert(tls)
+    accept = receiver.get_request
+    receiver.get_request = lambda: (tls.wrap_socket(accept()[0], server_side=True), None)
+
+    stored = deliver(url=receiver.url.replace("http", "https"), max_attempts=1)
+
+    assert ("certificate is not trusted" in stored["error"], receiver.requests) == (True, [])
+    assert_nothing_leaks(stored)
+
+
+async def test_a_silent_receiver_fails_the_attempt(receiver, monkeypatch):
+    monkeypatch.setattr(webhooks, "ANSWER_SECONDS", 0.1)
+    receiver.answers = ["never"]
+
+    with pytest.raises(DeliveryFailed, match="did not answer within") as caught:
+        await webhook("hook", url=receiver.url, secrets=[OLD])(Context(), None)
+
+    assert caught.value.__context__ is None
+
+
+async def test_the_proxy_of_the_environment_is_used(receiver, monkeypatch, free_port):
+    monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{receiver.server_port}")
+
+    await webhook("hook", url=f"http://127.0.0.1:{free_port}", secrets=[OLD])(Context(), 7)
+
+    assert Webhook(OLD).verify(*receiver.requests[0])["data"] == 7
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [
+        *(({"url": url}, "url of") for url in ("hidden", "http://a:hidden", "http://a\n", None)),
+        *(({"secrets": each}, "must be a list") for each in ("hidden", [], None)),
+        *(({"secrets": [OLD, each]}, r"secrets\[1\]") for each in ("hidden", "hidden ü" * 8, None)),
+        ({"retries": 3}, "unknown options for task type 'hook': retries"),
+    ],
+)
+def test_a_wrong_argument_is_named_but_not_shown(given, message):
+    with pytest.raises((TypeError, ValueError), match=message) as caught:
+        webhook("hook", **{"url": "http://127.0.0.1", "secrets": [OLD], **given})
+
+    assert ("hidden" in str(caught.value), caught.value.__context__) == (False, None)
