@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.memory.freeing import free_gradually
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.ready_tasks import RENEWED_FROM
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.scheduling import scheduler
@@ -164,6 +165,7 @@ class StateMachine:
             # The entry before a term's first command is of that term too: see Raft, §8.
             state.term_starts = (*state.term_starts[1 - TERMS_MAX :], (term, index - 1))
         state.flow.now_ms = state.now.cluster_ms
+        state.ready.renews_empty = state.machine_version >= RENEWED_FROM
         state.events = []
         state.units_left = timers.UNITS_MAX
         replies = []

@@ -41,6 +41,8 @@ Version 4:
   and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
 - A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
 - Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
+- A node that has loaded a snapshot agrees with the others on a task that arrives just as the limit
+  of its queue opens (`Ready.head_for`).
 - With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
 - Limits, the settings of queues and schedules have owners (`records/owners.py`), and a limit can be
   set only if it is missing.

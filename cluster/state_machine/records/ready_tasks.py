@@ -7,6 +7,8 @@ it has acquired the lock on that key (see `records/keys.py`).
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.shares import Tenants
@@ -22,6 +24,8 @@ from quorate.cluster.state_machine.records.sub_queues import (
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 
 QueueKey = tuple[str, str]  # Namespace and queue.
+# The first state machine version in which an empty partition behaves exactly like a new one.
+RENEWED_FROM: Final = 4
 
 
 def partition_key(task: Task) -> PartitionKey:
@@ -37,12 +41,13 @@ def _suspects_key(task: Task) -> SuspectsKey:
 class Ready:
     """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
-    __slots__ = ("by_queue", "flow", "partitions", "started", "suspects")
+    __slots__ = ("by_queue", "flow", "partitions", "renews_empty", "started", "suspects")
 
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
         self.partitions: dict[PartitionKey, QueuePartition] = {}
         self.by_queue: dict[QueueKey, list[QueuePartition]] = {}
+        self.renews_empty = False  # Whether the current entry has version `RENEWED_FROM` or later.
         self.started = 0  # How many task lists hold started work.
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
@@ -83,6 +88,10 @@ class Ready:
 
         These lists must never stay empty, so the caller must add a task to a new one.
         """
+        if partition.limiters and not partition.count and self.renews_empty:
+            # Snapshots omit empty partitions, so this one must be as open as a new one would be.
+            # It may still be closed by a limiter that is only reopened at the end of the entry.
+            self.flow.attach(partition, partition.limiters)
         if spec.is_limited:
             return self._lane(partition, spec)
         return partition.sub_queues.get(spec.type) or self._sub_queue(partition, spec)

@@ -364,3 +364,16 @@ def test_only_the_latest_unknown_limits_are_remembered(driver):
         driver.submit(f"t{first}", limits=tuple((name, 1) for name in names[first : first + 8]))
 
     assert [use.name for use in driver.machine.answer(ListUnknownLimits())] == names[-100:]
+
+
+def test_a_loaded_node_agrees_on_a_task_that_arrives_as_the_rate_of_its_queue_recovers(driver):
+    driver.queue(rate=Rate(1, 1_000))
+    driver.worker(slots=2)
+    driver.submit("first")
+    driver.cluster_ms += 1_000
+    loaded = copy_of(driver.machine)
+
+    reply = driver.submit("second")
+    driver.machine = loaded
+
+    assert driver.submit("second") == reply
