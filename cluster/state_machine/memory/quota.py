@@ -115,6 +115,11 @@ def left_for_output(state: State) -> int:
     return _left(state, _PARTS_KEPT)
 
 
+def is_left_for_copy(state: State, size: int) -> bool:
+    """Whether a step may keep *size* bytes of an ended task, which could otherwise be evicted."""
+    return state.bytes_used - state.bytes_ended + size <= state.memory_bytes_max
+
+
 def refuse_steps(state: State, need: int, what: str) -> Refused | None:
     """A refusal unless *need* bytes are left for steps and children. Nothing is reserved.
 

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, retries, transitions
+from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.
@@ -58,6 +58,8 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
         examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
         if look.task is not None and is_meant(action, look.task, operation.end):
             found.append(look.task)
+            if own := steps_of(look.task):
+                examined += len(own.by_name) * EXAMINED_A_UNIT // steps.STEPS_A_UNIT
         if len(found) == changes_max or examined >= changes_max * EXAMINED_A_UNIT:
             break
     else:

@@ -42,7 +42,6 @@ class Step:
 
     __slots__ = (
         "added",
-        "after",
         "changed",
         "code_version",
         "created_ms",
@@ -71,7 +70,6 @@ class Step:
         self.added = 0
         self.changed = 0
         self.position = 0  # The order of ending, from 1.
-        self.after = 0  # How many steps had ended when the handler decided on this one.
         self.task_id: str | None = None  # The child or the dependency.
         self.code_version: str | None = None
         # A unique number that sorts dependencies by age. For a sleep, a `due_key` with its end.
@@ -139,7 +137,7 @@ class Steps:
         self.by_name: dict[str, Step] = {}  # In the order of adding.
         self.changes: list[Step] = []  # A step that was open is listed again when it ends.
         self.ended = 0  # The highest `Step.position` so far.
-        self.horizon = 0  # The highest `Step.after`.
+        self.horizon = 0  # The value of `ended` when the handler last decided on a step.
         self.open = 0
         self.failed = 0
         self.cancelled = 0
@@ -195,7 +193,6 @@ class Steps:
         for change, step in enumerate(self.changes, start=1):
             step.added = step.added or change
             step.changed = change
-        self.horizon = max([step.after for step in self.changes], default=0)
 
     def __repr__(self) -> str:
         return f"Steps({self.epoch}, {list(self.by_name.values())})"

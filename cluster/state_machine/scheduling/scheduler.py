@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.records.sub_queues import Head, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
+from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_load
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
@@ -52,7 +52,7 @@ def match(state: State) -> None:
     while fresh:
         token, units_left = state.newest_token, state.units_left
         hidden: _Hidden = []
-        sources = _sources(fresh, has_started=state.ready.started > 0)
+        sources = _groups(fresh) if state.ready.started else _sources(fresh)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
         fresh.clear()
@@ -81,20 +81,34 @@ def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -
         to_check[head.offered_in()] = None
 
 
-def _sources(
-    fresh: dict[SubQueue | WorkerGroup, None], *, has_started: bool
-) -> list[SubQueue | WorkerGroup]:
+def _groups(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
+    """Like `_sources`, while started work is waiting. Only a worker group lets that go first.
+
+    Tasks are then not leased in the order of their sort keys, so the order of the groups matters.
+    """
+    found: dict[Profile, WorkerGroup] = {}
+    for source in fresh:
+        if isinstance(source, WorkerGroup):
+            if source.members:
+                found[source.profile] = source
+        elif source.sort_key is not None:
+            for group in source.partition.groups:
+                found[group.profile] = group
+    return [found[profile] for profile in sorted(found)]
+
+
+def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
     """The sub-queues and worker groups to serve.
 
     A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
     That sub-queue is then replaced by its worker groups, because only a worker group compares the
-    sub-queues of all tenants. The same goes for all queues while started work is waiting.
+    sub-queues of all tenants.
     """
     sources: list[SubQueue | WorkerGroup] = []
     for source in fresh:
         if (
             isinstance(source, SubQueue)
-            and (has_started or source.queue.is_shared_fairly)
+            and source.queue.is_shared_fairly
             and source.sort_key is not None
         ):
             sources.extend(source.partition.groups)

@@ -83,8 +83,11 @@ def cancel_open_steps(state: State, task: Task) -> None:
 
     A child's step stays open until the child ends, because it may still complete.
     """
-    still_open = steps.of(state, task).open_steps()
-    steps.spend(state, len(still_open))
+    own = steps.of(state, task)
+    if not own.open:
+        return
+    steps.spend(state, len(own.by_name))
+    still_open = own.open_steps()
     cancel_children(state, task, still_open, force=False)
     for step in still_open:
         if step.owner is not None:

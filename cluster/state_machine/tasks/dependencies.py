@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
@@ -30,6 +31,7 @@ from quorate.cluster.state_machine.tasks import cancellation, steps, transitions
 DELETED: Final = "deleted"
 ERROR_CHARACTERS_MAX: Final = 4_096  # Of the copy. The task itself keeps its whole error.
 SHARED_BYTES_MIN: Final = 200  # Sharing a smaller outcome would save no memory.
+SMALL_BYTES_MAX: Final = 1_024  # Such an outcome always fits: its task took as much memory.
 
 
 def check(
@@ -77,10 +79,10 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
             steps.add_open(state, task, step)
             added.append(step)
     steps.spend(state, len(added))
-    for step in added:
-        ending = _earlier_ending(state, task, step.task_id or "")
-        if ending is not None:
-            copy_ending(state, task, step, ending)
+    ended = [(step, each) for step in added if (each := _earlier_ending(state, task, step))]
+    # The results are copied before a failure cancels the task, so that a retry still has them.
+    for step, ending in sorted(ended, key=lambda pair: pair[1].status != COMPLETED):
+        copy_ending(state, task, step, ending)
         if task.status is not BLOCKED:
             return
     steps.block(state, task, [[step.name for step in added]])
@@ -106,14 +108,13 @@ def ending_of(state: State, task: Task) -> Ending:
 def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
     """End the open *step* of *task* as its child or dependency has ended. This may end *task*."""
     outcome, status = ending.outcome, _step_status(ending.status)
-    size = steps.of(state, task).size + outcome_size(outcome)
-    if size > STEPS_BYTES_MAX and status is StepStatus.COMPLETED:
-        error = steps.full_error("bytes of steps", size, STEPS_BYTES_MAX)
+    error = _lack_of_room(state, task, step, ending)
+    if error is not None and status is StepStatus.COMPLETED:
         steps.end(state, task, step, StepStatus.FAILED, StepOutcome(None, None, error))
         if not task.status.is_final:
             cancellation.abort(state, task, FAILED, error)
         return
-    if size > STEPS_BYTES_MAX:
+    if error is not None:
         outcome = StepOutcome(None, None, f"task {ending.task_id} {_verb(ending.status)}")
 
     is_shared = step.is_dependency and outcome_size(outcome) >= SHARED_BYTES_MIN
@@ -124,11 +125,27 @@ def copy_ending(state: State, task: Task, step: Step, ending: Ending) -> None:
         transitions.finish(state, task, TaskStatus.CANCELLED, error=error)
 
 
-def _earlier_ending(state: State, task: Task, dependency_id: str) -> Ending | None:
+def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str | None:
+    """Why *step* cannot keep the outcome; None if it can."""
+    size = outcome_size(ending.outcome)
+    total = steps.of(state, task).size + size
+    if total > STEPS_BYTES_MAX:
+        return steps.full_error("bytes of steps", total, STEPS_BYTES_MAX)
+    is_stored = step.is_dependency and ending.key in state.workflows.shared
+    if size <= SMALL_BYTES_MAX or is_stored or quota.is_left_for_copy(state, size):
+        return None
+    return (
+        f"cluster_full: no room for the {size:,} bytes that task {ending.task_id} has returned; "
+        f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)"
+    )
+
+
+def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     """How a dependency has ended; None if it has not. A younger task only reuses its id."""
-    dependency = state.task(task.spec.namespace, dependency_id)
+    dependency = state.task(task.spec.namespace, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
-        return _deletion(state, task.spec.namespace, dependency_id)
+        given = step.name.removeprefix(DEPENDENCY_PREFIX)
+        return _deletion(state, task.spec.namespace, step.task_id or given)
     return ending_of(state, dependency) if dependency.status.is_final else None
 
 

@@ -106,7 +106,7 @@ def begin_anew(state: State, task: Task, start: Step | None = None) -> None:
     if task.has_key:  # A dependency may need the key that the dead letter has held.
         transitions.release_key(state, task)
     transitions.move(state, task, BLOCKED)
-    state.happened("blocked", task)
+    state.happened(BLOCKED, task)
     dependencies.begin(state, task, awaited)
 
 

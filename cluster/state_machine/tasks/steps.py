@@ -139,7 +139,7 @@ def wake(state: State, task: Task) -> None:
             task.expires_at_ms = due_ms + ttl_ms
     if due_ms > now_ms:
         transitions.move(state, task, SCHEDULED)
-        state.happened("scheduled", task)
+        state.happened(SCHEDULED, task)
     else:
         transitions.make_ready(state, task)
 

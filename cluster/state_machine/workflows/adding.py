@@ -110,7 +110,8 @@ def _refusal(
         size = max(payloads.size_of(new.result), len(new.error or ""))
         if size > PAYLOAD_BYTES_MAX:
             return outcomes.too_large(f"step {new.name!r}", command.task_id, size)
-        need += sizes.STEP_BYTES + _size(new)
+        need += sizes.STEP_BYTES + sizes.text_bytes(new.name) + sizes.text_bytes(new.error)
+        need += sizes.blob_bytes(new.result) + sizes.blob_bytes(new.exception)
     if given:
         if refused := children.check(state, command.namespace, given, command.visible):
             return refused
@@ -144,10 +145,13 @@ def _add(
     is_too_late = _has_missed_cancellation(own, command)
     if not (command.continues or is_too_late or all(new.cancel for new in news)):
         own.horizon = own.ended
-    wanted: list[tuple[Step, NewTask]] = []
+    wanted: list[tuple[Step, NewTask]] = []  # Adjacent children, which are added together.
     for new in news:
+        if wanted and new.task is None:
+            children.add(state, ancestors, wanted)
+            wanted = []
         step = _step(state, new)
-        step.after, step.code_version = own.horizon, run.code_version
+        step.code_version = run.code_version
         if new.cancel or (is_too_late and step.kind is not StepKind.FUNCTION):
             steps.add_ended(state, task, step, StepStatus.CANCELLED, None)
         elif new.task is not None:

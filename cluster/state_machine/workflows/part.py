@@ -40,8 +40,7 @@ _OF_STEPS: Final = (
     "discarded", "signal_counts", "signal_ids",
 )  # fmt: skip
 _OF_STEP: Final = (
-    "finished_ms", "shared", "added", "changed", "position", "after", "task_id", "is_dated",
-    "code_version",
+    "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
 )  # fmt: skip
 _values_of_steps: Final = attrgetter(*_OF_STEPS)
 _values_of_step: Final = attrgetter(*_OF_STEP)
@@ -110,9 +109,9 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         task = current.task = loading.namespace_record.tasks[task_id]
         own = current.steps = transitions.run_of(loading.state, task).steps = Steps(epoch)
         own.changes = [_NOT_LOADED] * changes
-        own.wait = wait and Wait(wait[0], list(wait[1]), wait[2])
+        own.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
         for name, value in zip(_OF_STEPS, values, strict=True):
-            setattr(own, name, value)
+            setattr(own, name, dict(value) if isinstance(value, dict) else value)
 
 
 def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:

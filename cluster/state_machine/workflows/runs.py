@@ -108,7 +108,7 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
     worker_id = outcomes.end_run(state, task, run)
     run.worker_id = None
     transitions.move(state, task, BLOCKED)
-    state.happened("blocked", task, worker_id, run.attempts + 1)
+    state.happened(BLOCKED, task, worker_id, run.attempts + 1)
     _note_reader(state, task, own, worker_id or "", command.cursor)
     if own.cancel_token == command.lease_token and own.horizon < own.by_name[CANCEL].position:
         cancellation.wait_for_children(state, task)  # The handler has not reacted to it yet.
