@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.new_task import (
     Extras,
     Idempotency,
     NewTask,
+    Notify,
     Policy,
     TaskSpec,
     TypeOptions,
@@ -75,6 +76,13 @@ from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
     SubmitEach,
+)
+from quorate.cluster.state_machine.workflows.commands import (
+    AddSteps,
+    NewStep,
+    Restart,
+    Signal,
+    Suspend,
 )
 
 SPEC = TaskSpec(
@@ -199,6 +207,32 @@ WRITTEN = {
     Fail(
         "a", 1, "broken", retry_after_ms=5, counts=False, pause="l"
     ): "9b07a16101a662726f6b656ec3a764656661756c74c3c005c2a16c",
+    AddSteps("a", 1, (NewStep("s#1", b"r"),), (), "json", (2, 3), continues=True): (
+        "9a2ca161019198a3732331c40172c0c0c0c0c2c090a46a736f6e920203c3c0a764656661756c74"
+    ),
+    AddSteps("a", 1, (NewStep("s#1", task=0),), (NewTask.of("b", "t", b"", "json"),), "json"): (
+        "9a2ca161019198a3732331c0c0c0c000c2c09197a162c400c43097a174a46a736f6ea764656661756c740495"
+        "0494cd1388cd07d0ce0036ee8064c0c0ce05265c0090a764656661756c7400c0c0c0a46a736f6ec0c2c0a764"
+        "656661756c74"
+    ),
+    Suspend("a", 1, (("s#1", "s#2"), ("t#1",)), (2, 3)): (
+        "962da161019292a3732331a373233291a3742331920203a764656661756c74"
+    ),
+    Restart("a", 1, b"c", "json", (("go", 2),)): (
+        "972ea16101c40163a46a736f6e9192a2676f02a764656661756c74"
+    ),
+    Signal("a", "go", b"d", "json", "i"): "972fa161a2676fc40164a46a736f6ea169a764656661756c74",
+    Cancel("a", force=True): "940aa161a764656661756c74c3",
+    Retry("a", from_step="s#1"): "940ba161a764656661756c74a3732331",
+    Fail("a", 1, "", is_cancelled=True): "9c07a16101a0c3a764656661756c74c3c0c0c3c0c3",
+    Register("w", "me", (), (), (), 1, "n1", runs_steps=True): (
+        "9c02a177a26d6590909001a26e31a764656661756c74c0c2c3"
+    ),
+    Submit((NewTask.of("a", "t", b"", "json", depends_on=("b",), notify=Notify("n")),)): (
+        "92019197a161c400c464dc0012a174a46a736f6ea764656661756c7404950494cd1388cd07d0ce0036ee8064"
+        "c0c0ce05265c0090a764656661756c7400c090c0c0c090c2c2c293a16e94a9636f6d706c65746564a6666169"
+        "6c6564a963616e63656c6c6564a765787069726564c000c09990c0c0c0c0c0c0c091a162c0"
+    ),
 }
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+
 import msgpack
 
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
@@ -60,11 +63,27 @@ def content_of(machine):
         lines += [f"{queue.name}: {queue.is_paused}" for queue in namespace.queues]
         lines += [f"{key}: {worker!r}" for key, worker in namespace.workers.items()]
     lines.append(f"suspended: {sorted(machine.worker_nodes.items())}")
-    lines += [f"ring: after {state.ring.dropped}", *map(str, state.ring)]
+    lines += [f"ring: after {state.ring.dropped}", *map(json.dumps, state.ring)]
     lines += [repr(record) for record in (*state.of(Operations), *state.keys)]
     lines += [repr(named) for named in state.type_options.items()]
     lines += [repr(schedule) for schedule in state.of(Schedules)]
+    lines += workflow_lines(state)
     return [*lines, f"sessions: {list(state.sessions)}, lost: {list(state.lost)}"]
+
+
+def workflow_lines(state):
+    workflows = state.workflows
+    lines = [repr((workflows.newest, workflows.endings, workflows.cancellations))]
+    for namespace in state.namespaces.values():
+        for own in filter(None, map(steps_of, namespace.listing)):
+            lines += [slots_of(each) for each in (own, own.wait, *own.changes) if each]
+    return lines
+
+
+def slots_of(record):
+    """The fields of a record, without its references. A compiled class has no `__slots__`."""
+    names = getattr(record, "__mypyc_attrs__", None) or record.__slots__
+    return repr([getattr(record, name) for name in names if name not in {"owner", "wait"}])
 
 
 def values_of(tally):

@@ -52,7 +52,13 @@ def test_a_long_string_is_cut():
 def test_a_signed_command_is_shown_as_the_inner_one_with_its_sender():
     shown = described(Signed(Cancel("a"), "somebody"))
 
-    assert shown == {"op": "cancel", "task_id": "a", "namespace": "default", "by": "somebody"}
+    assert shown == {
+        "op": "cancel",
+        "task_id": "a",
+        "namespace": "default",
+        "force": False,
+        "by": "somebody",
+    }
 
 
 def test_a_plan_is_shown_with_the_names_that_it_was_released_with():

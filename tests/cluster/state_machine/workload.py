@@ -25,6 +25,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
+    LEFT_OUT_BITS,
     Backoff,
     Idempotency,
     NewTask,
@@ -79,6 +80,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
     SubmitEach,
 )
+from tests.cluster.state_machine import workload_steps
 
 QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")
@@ -102,10 +104,39 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands.insert(0, RaiseVersion(rng.choice(VERSIONS)))
         if index == count // 3:  # The rest of the log can have every command.
             commands.append(RaiseVersion(VERSIONS[-1]))
-        times = {"cluster_time_ms": cluster_ms, "wall_time_ms": WALL_MS + cluster_ms}
-        machine.apply_entry(commands, index=index, term=1, **times)
-        packed = [codec.pack_command(command) for command in commands]
-        yield codec.pack_entry(cluster_ms, WALL_MS + cluster_ms, [("node1", index, packed)])
+        yield _applied(machine, commands, index, cluster_ms)
+
+
+def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
+    """Like `entries`, with the newest rules. Most commands are about steps."""
+    machine = StateMachine()
+    yield _applied(machine, [RaiseVersion(VERSIONS[-1])], 1, 0)
+    for index in range(2, count + 1):
+        commands = [
+            draw(rng, index, machine) if rng.random() < 0.4 else step_draw(rng, index, machine)
+            for _ in range(rng.randint(1, 6))
+        ]
+        if index % 20 == 2:
+            name = f"runner{index}"
+            commands += [
+                Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), runs_steps=True),
+                Offer(name, 1, 2, is_standing=True),
+            ]
+        cluster_ms = machine.cluster_time_ms + rng.choices((0, 300, 16_000), (30, 30, 1))[0]
+        yield _applied(machine, commands, index, cluster_ms)
+
+
+def _applied(
+    machine: StateMachine, commands: list[Command[Any]], index: int, cluster_ms: int
+) -> bytes:
+    times = {"cluster_time_ms": cluster_ms, "wall_time_ms": WALL_MS + cluster_ms}
+    machine.apply_entry(commands, index=index, term=1, **times)
+    packed = [codec.pack_command(command) for command in commands]
+    return codec.pack_entry(cluster_ms, WALL_MS + cluster_ms, [("node1", index, packed)])
+
+
+def step_draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
+    return workload_steps.draw(rng, machine, lambda: new_task(rng, index, machine))
 
 
 def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
@@ -141,7 +172,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (3 * is_newest, CompleteBatch(tuple((*each, b"r") for each in (*leases[:2], stale)))),
         (12, Fail(task_id, token, "broken", rng.random() < 0.9)),
         (4, Fail(task_id, token, "it does not fit", started=machine.version < 3)),
-        (3, SetTypeOptions((rng.choice(TYPES),), (type_options(rng),))),
+        (3, SetTypeOptions((rng.choice(TYPES),), (type_options(rng, machine.version),))),
         (5, Release(task_id, token)),
         (8, Report(task_id, token, bytes([index % 256]))),
         (4 * (machine.version >= 4), Emit(task_id, token, index % 3, (b"a", b"bc"))),
@@ -152,7 +183,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (6, ResumeQueue(rng.choice(QUEUES))),
         (1, PurgeQueue(f"purge{index // 20}", rng.choice(QUEUES))),
         (2, RetryDead(f"retry{index}", rng.choice((None, *QUEUES)), rng.choice((None, *TYPES)))),
-        (3, act_on_tasks(rng, index)),
+        (3, act_on_tasks(rng, index, machine.version)),
         (1, RemoveDead(task_id)),
         (1, BeginTerm("node1", memory_bytes_max=rng.choice((None, 120_000, 1 << 30)))),
         (3, SuspendNode(node)),
@@ -163,6 +194,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         *schedule_draws(rng, index, machine),
         *flow_draws(rng, index, machine),
         *retry_draws(rng, machine, leases),
+        *([(40, step_draw(rng, index, machine))] if machine.version >= 4 else ()),
     )
     weights = [weight for weight, _ in draws]
     return rng.choices([command for _, command in draws], weights)[0]
@@ -243,13 +275,15 @@ def plan_schedules(rng: random.Random, machine: StateMachine) -> PlanSchedules:
     return PlanSchedules(tuple(plans))
 
 
-def act_on_tasks(rng: random.Random, index: int) -> ActOnTasks:
+def act_on_tasks(rng: random.Random, index: int, rules: int) -> ActOnTasks:
     wanted = TaskFilter(
         status=rng.choice((None, TaskStatus.FAILED)),
         queue=rng.choice((None, *QUEUES)),
         type=rng.choice(TYPES),
         text=rng.choice((None, "broken")),
     )
+    if rules >= 4 and index % 3 == 0:
+        wanted = rng.choice((TaskFilter(signal="go"), TaskFilter(parent=f"task{index - 9}")))
     return ActOnTasks(f"act{index}", rng.choice(ACTIONS), wanted)
 
 
@@ -258,10 +292,11 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     tags = rng.choice(((), ("gpu",), TAGS))
     slots, node = rng.randint(1, 4), rng.choice(NODES)
     version = f"v{slots}" if rules >= CODE_VERSIONS_FROM else None
-    return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, code_version=version)
+    later = {"code_version": version, "runs_steps": rules >= 4 and rng.random() < 0.7}
+    return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
 
 
-def type_options(rng: random.Random) -> TypeOptions:
+def type_options(rng: random.Random, rules: int) -> TypeOptions:
     return TypeOptions(
         rng.choice(TYPES),
         queue=rng.choice((None, *QUEUES)),
@@ -269,6 +304,7 @@ def type_options(rng: random.Random) -> TypeOptions:
         ttl_ms=rng.choice((None, 9_000)),
         requires=rng.choice((None, ("ssd",))),
         meta=rng.choice((None, (("team", "media"),))),
+        notify=rng.choice(workload_steps.NOTIFY) if rules >= 4 else None,
     )
 
 
@@ -290,6 +326,9 @@ def new_task(rng: random.Random, number: int, machine: StateMachine) -> NewTask:
         "holds_key": rng.random() < 0.1,
         "unique": among and Unique(bytes([number % 3]), among, 3_000, number % 4 > 0),
     }
+    if machine.version >= 4:
+        later |= workload_steps.options(rng, machine)
+        later["left_out"] |= rng.choice((0, LEFT_OUT_BITS["notify"]))
     return NewTask.of(
         f"task{number}",
         rng.choice(TYPES),

@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.records.namespaces import Namespace, Tally
 from quorate.cluster.state_machine.records.queues import Queue, Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.shares import QueueShares, Tenant, Tenants
+from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.sub_queues import (
     Head,
@@ -38,6 +39,7 @@ from quorate.cluster.state_machine.records.worker_groups import (
     WorkerNode,
 )
 from quorate.cluster.state_machine.records.workers import Worker
+from quorate.cluster.state_machine.records.workflows import Workflows
 from quorate.cluster.state_machine.schedules.part import COUNTS
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Leave, PauseQueue
@@ -62,7 +64,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *NUMBERS,
         "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "_on_opened", "_on_ended",
-        "keys", "type_options", "specs", "flow", "unique_tasks",
+        "keys", "type_options", "specs", "flow", "unique_tasks", "workflows",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
@@ -84,9 +86,12 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "available", "blocked_slots", "partitions", "members", "node", "profile", "tags",
         "types",
     }  # fmt: skip
-    assert set(Ready.__slots__) == {"partitions", "by_queue", "flow", "suspects"}
+    assert set(Ready.__slots__) == {
+        "partitions", "by_queue", "flow", "renews_empty", "started", "suspects",
+    }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
         "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
+        "started_priority",
     }  # fmt: skip
     assert set(Waiter.__slots__) == {"closed_limiters", "limiters"}
     assert set(Head.__slots__) == {
@@ -117,7 +122,10 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(Queue.__slots__) == {
         "by_status", "limiter", "is_paused", "keys", "name", "pending", "served", "settings",
         "size", "tenant_limiters", "tenant_weights", "tenants", "shares",
-        "overruns", "overrun_keys", "overrun_tasks", "owners",
+        "overruns", "overrun_keys", "overrun_tasks", "owners", "workflows_waiting",
+    }  # fmt: skip
+    assert set(Workflows.__slots__) == {
+        "cancellations", "dated", "dependants", "endings", "newest", "shared", "sleeps",
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}
@@ -130,6 +138,7 @@ def test_every_field_of_a_task_is_kept():
     run.finished_at_ms = 8
     run.exceptions = ((1, 7, b"exception", "v1"),)
     run.output, run.logs = Stream(7), Stream(6)
+    run.steps = Steps(3)
     run.timeout = None  # The task is no longer running.
     run.timeline = (9, 1, 1, 0, "leased", "worker_id", 7, 1, "error")
     task = Task(**{field.name: field.name for field in fields(Task)})

@@ -1,0 +1,89 @@
+"""The random workload's commands about steps. They need not be what a correct worker would send."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.new_task import Notify
+from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Retry
+from quorate.cluster.state_machine.workflows.commands import (
+    AddSteps,
+    NewStep,
+    Restart,
+    Signal,
+    Suspend,
+)
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+
+SIGNALS = ("go", "stop")
+NOTIFY = (None, None, None, Notify("mail"), Notify("sum", ("failed", "expired"), "images"))
+RESULTS = (b"1", b"1" * 300, b"1" * 2_000)  # Dependants share the larger ones.
+
+
+def options(rng, machine):
+    """The options of a new task that concern other tasks."""
+    known = [task.id for task in _tasks(machine)[-8:]]
+    count = rng.choice((0, 0, 0, 1, 3)) if known else 0
+    return {
+        "depends_on": tuple(rng.choices(known, k=count)),
+        "runs_anyway": count > 0 and rng.random() < 0.5,
+        "notify": rng.choice(NOTIFY),
+    }
+
+
+def draw(rng, machine, new_task):
+    """A command of a worker or a client. *new_task* makes a random task."""
+    tasks = _tasks(machine)
+    running = [task for task in tasks if task.status == "processing"]
+    if running and rng.random() < 0.8:
+        return _of_worker(rng, machine, rng.choice(running), new_task)
+    task_id = rng.choice([task.id for task in tasks if task.run and task.run.steps] or ["task0"])
+    if tasks and rng.random() < 0.2:
+        task_id = rng.choice(tasks).id
+    page = machine.answer(GetSteps(task_id))
+    if page and page.status in {"failed", "cancelled", "expired"}:
+        names = [step.name for step in page.steps if rng.random() < 0.3]
+        return Retry(task_id, from_step=rng.choice([None, *names]))
+    if rng.random() < 0.4:
+        return Cancel(task_id, force=rng.random() < 0.3)
+    signal_id = rng.choice((None, str(rng.randrange(5))))
+    return Signal(task_id, rng.choice(SIGNALS), rng.choice(RESULTS), signal_id=signal_id)
+
+
+def _tasks(machine):
+    return list(machine.state.namespace("default").listing)
+
+
+def _of_worker(rng, machine, task, new_task):
+    lease = task.id, task.run.lease_token - (rng.random() < 0.03)
+    page = machine.answer(GetSteps(task.id))
+    cursor = rng.choice((None, tuple(page.next), tuple(page.next), (page.next.epoch, 1)))
+    if rng.random() < 0.35:
+        steps, children = _new_steps(rng, machine, new_task)
+        return AddSteps(*lease, steps, children, cursor=cursor, continues=rng.random() < 0.2)
+    names = [step.name for step in page.steps if step.status == "open" or rng.random() < 0.2]
+    names.append(f"signal:{rng.choice(SIGNALS)}#{rng.randint(1, 2)}")
+    until = tuple(tuple(rng.choices(names, k=rng.randint(1, 2))) for _ in range(rng.randint(1, 3)))
+    commands = (
+        Suspend(*lease, until, cursor),
+        Restart(*lease, rng.choice((None, *RESULTS)), read=(("go", rng.randrange(3)),)),
+        Complete(*lease, rng.choice(RESULTS)),
+        Fail(*lease, "broken", retry=False, exception=rng.choice(RESULTS)),
+        Fail(*lease, "stopped", is_cancelled=True),
+    )
+    return rng.choices(commands, (2 * len(names), 1, 3, 1, 1))[0]
+
+
+def _new_steps(rng, machine, new_task):
+    steps, children = [], []
+    for _ in range(rng.randint(1, 4)):
+        kinds = (
+            {"result": rng.choice(RESULTS)},
+            {"error": "gave up", "exception": rng.choice((None, b"e"))},
+            {"sleep_ms": rng.choice((0, 500, 20_000))},
+            {"until_ms": machine.wall_time_ms + rng.randint(-6_000, 3_000)},
+            {"cancel": True},
+            *[{"task": len(children)}] * 3,
+        )
+        steps.append(NewStep(f"step#{rng.randint(1, 12)}", **rng.choice(kinds)))
+        if steps[-1].task is not None:
+            children.append(new_task()._replace(id=f"child{rng.randrange(999)}", idempotency=None))
+    return tuple(steps), tuple(children)
