@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: "A task has waited in the queue {{ $labels.queue }} for {{ $value | humanizeDuration }}"
       - alert: QuorateTasksFail
-        expr: max(increase(quorate_events_total{kind="failed"}[10m])) > 0
+        expr: max(increase(quorate_dead_letters_total[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Tasks have failed for good in the last ten minutes"

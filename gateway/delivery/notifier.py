@@ -19,6 +19,7 @@ from typing import Protocol
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.gateway.server.evictions import Evictions
 
 _log = logging.getLogger(__name__)
@@ -79,11 +80,14 @@ class Notifier:
         self.event_counts = Counter(dict.fromkeys(EVENT_KINDS, 0))  # By kind.
         self.flows: Counter[tuple[str | None, str]] = Counter()  # Event counts by queue and kind.
         self.evictions = Evictions()
+        self.dead_letters = 0  # How many tasks have failed, without children.
+        self._replica: Replica | None = None
         # Events up to this log index are not counted, because they are replayed after a restart.
         self._counted_after = float("inf")
 
     async def run(self, replica: Replica) -> None:
         """Receive the events of *replica* until cancelled."""
+        self._replica = replica
         with replica.subscribed(self):
             self.missed()
             await asyncio.Event().wait()
@@ -115,7 +119,7 @@ class Notifier:
     def _count(self, events: Sequence[Event]) -> None:
         if events and events[0].index <= self._counted_after:
             events = [event for event in events if event.index > self._counted_after]
-        removed = self.event_counts["removed"]
+        removed, failed = self.event_counts["removed"], self.event_counts["failed"]
         for key, equal in groupby(map(_queue_and_kind, events)):
             count = len(list(equal))
             self.event_counts[key[1]] += count
@@ -123,6 +127,14 @@ class Notifier:
                 self.flows[key] += count
         if self.event_counts["removed"] > removed:
             self.evictions.on_event(event for event in events if event.kind == "removed")
+        if self.event_counts["failed"] > failed:
+            self.dead_letters += sum(map(self._is_dead_letter, events))
+
+    def _is_dead_letter(self, event: Event) -> bool:
+        if event.kind != "failed" or self._replica is None:
+            return False
+        task = self._replica.machine.state.task(DEFAULT_NAMESPACE, event.task_id or "")
+        return task is None or not task.spec.is_child
 
     def take_flows(self) -> Counter[tuple[str | None, str]]:
         """Return how many tasks of each queue were submitted and completed since the last call."""

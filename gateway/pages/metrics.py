@@ -157,6 +157,11 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
         "events", "Task and worker events by kind.", "kind", service.notifier.event_counts
     )
     yield counter(
+        "dead_letters",
+        "Tasks that have failed for good, without the children of other tasks.",
+        service.notifier.dead_letters,
+    )
+    yield counter(
         "tasks_evicted",
         "Finished tasks that were removed before their retention was over, to free memory.",
         service.notifier.evictions.count,

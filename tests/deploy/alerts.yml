@@ -35,7 +35,7 @@ tests:
       - {series: 'quorate_queue_tasks{instance="a", queue="mail", status="pending"}', values: "50x90"}
       - {series: 'quorate_queue_tasks{instance="b", queue="mail", status="pending"}', values: "50x90"}
       - {series: 'quorate_queue_length_max{instance="a", queue="mail"}', values: "100x90"}
-      - {series: 'quorate_events_total{instance="a", kind="failed"}', values: "3x90"}
+      - {series: 'quorate_dead_letters_total{instance="a"}', values: "3x90"}
       - {series: 'quorate_events_total{instance="a", kind="completed"}', values: "0+9x90"}
       - {series: 'quorate_worker_slots_blocked{instance="a"}', values: "0x90"}
       - {series: 'quorate_task_attempts_total{instance="a", type="mail", outcome="failed"}', values: "0+4x90"}
@@ -89,8 +89,8 @@ tests:
       - {series: 'quorate_queue_tasks{instance="b", queue="mail", status="pending"}', values: "90x30"}
       - {series: 'quorate_queue_length_max{instance="a", queue="mail"}', values: "100x30"}
       - {series: 'quorate_queue_length_max{instance="b", queue="mail"}', values: "100x30"}
-      - {series: 'quorate_events_total{instance="a", kind="failed"}', values: "0+1x30"}
-      - {series: 'quorate_events_total{instance="b", kind="failed"}', values: "0+1x30"}
+      - {series: 'quorate_dead_letters_total{instance="a"}', values: "0+1x30"}
+      - {series: 'quorate_dead_letters_total{instance="b"}', values: "0+1x30"}
       - {series: 'quorate_worker_slots_blocked{instance="a"}', values: "3x30"}
       - {series: 'quorate_schedule_moments_total{instance="a", outcome="missed"}', values: "0+1x30"}
       - {series: 'quorate_schedule_moments_total{instance="a", outcome="skipped"}', values: "0+1x30"}
