@@ -399,3 +399,32 @@ def test_the_table_has_room_for_large_tasks_in_mysql():
     table = Outbox(sa.create_engine("sqlite://"), sa.MetaData()).table
 
     assert "submission LONGTEXT" in str(CreateTable(table).compile(dialect=mysql.dialect()))
+
+
+def test_tasks_of_one_transaction_can_depend_on_each_other(outbox, engine, client):
+    with engine.begin() as connection:
+        first = outbox.add(connection, confirm.submission(1))
+        options = {"depends_on": [first], "notify": confirm}
+        second = outbox.add(connection, confirm.using(**options).submission(2))
+
+    assert outbox.flush()
+    found = client.task(second)
+    assert (found["depends_on"], found["notify"]["type"]) == ([first], "confirm")
+
+
+@pytest.mark.parametrize("has_own_id", [False, True])
+def test_a_row_waits_for_the_row_of_its_dependency(outbox, engine, client, has_own_id):
+    options = {"id": new_id()} if has_own_id else {}
+    (row,) = leave_behind(outbox, engine, confirm.using(**options).submission(1))
+
+    commit(outbox, engine, confirm.using(depends_on=[options.get("id", row.id)]).submission(2))
+
+    assert until(outbox.flush)
+    assert (orders(client), outbox.refused()) == ([1, 2], [])
+
+
+def test_a_row_whose_dependency_is_nowhere_is_refused(outbox, engine):
+    commit(outbox, engine, confirm.using(depends_on=[new_id()]).submission(1))
+
+    (row,) = until(outbox.refused)
+    assert row.reason.startswith("depends_on: ")

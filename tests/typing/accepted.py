@@ -121,3 +121,10 @@ async def without_name_or_context(client: Client) -> None:
     assert_type(welcome("a"), str)
     assert_type(await count({}), int)
     assert_type(await loose(Context(), {}), list[Any])
+
+
+def workflows(client: BlockingClient) -> None:
+    first = client.submit("any", notify=welcome)
+    then = nothing.using(depends_on=[first, "an id"], notify={"type": welcome, "on": ["failed"]})
+    assert_type(client.submit(then).steps(), list[dict[str, Any]])
+    assert_type(first.signal("paid", Decimal(5), id="a"), dict[str, Any])

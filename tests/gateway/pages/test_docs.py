@@ -118,7 +118,8 @@ def test_the_largest_body_is_told_by_route() -> None:
         if "requestBody" in operation
     }
 
-    assert told.pop("submit_batch").startswith(f"{BODY_BYTES_MAX >> 20} MiB ")
+    for name in ("submit_batch", "add_steps"):
+        assert told.pop(name).startswith(f"{BODY_BYTES_MAX >> 20} MiB ")
     assert all(limit.startswith(f"{CONTENT_BYTES_MAX >> 20} MiB ") for limit in told.values())
     assert {"submit", "complete", "retry_dead_letters"} <= told.keys()
 

@@ -136,6 +136,7 @@ async def test_an_event_has_the_members_that_the_api_names(
         "lease_token",
         "attempt",
         "error",
+        "step",
         "node",
         "schedule",
         "by",

@@ -283,3 +283,22 @@ async def test_the_task_of_a_schedule_may_notify_and_has_no_dependencies(http, q
 
     (task,) = (await call(http, "GET", f"/tasks?schedule={queue}"))[1]["tasks"]
     assert (refused, schedule["task"]["notify"], task["notify"]) == (422, notify, notify)
+
+
+async def test_a_failed_child_is_not_counted_as_a_dead_letter(run):
+    async def counts():
+        async with run.http.get("/metrics") as answer:
+            lines = (await answer.text()).splitlines()
+        names = ("quorate_dead_letters_total ", "quorate_queue_dead_letters{")
+        return [sum(float(x.split()[1]) for x in lines if x.startswith(name)) for name in names]
+
+    before = await counts()
+    await run.add(run.child(type="t"))
+    await run.post("suspend", until=[["child#1"]])
+    for _ in ("child", "parent"):
+        await run.lease()
+        await run.post("fail", error="no", retry=False)
+
+    _, queue = await call(run.http, "GET", f"/queues/{run.queue}")
+    assert (queue["depth"]["failed"], queue["dead_letters"]) == (2, 1)
+    assert await counts() == [count + 1 for count in before]

@@ -24,6 +24,7 @@ from quorate.node.worker.tasks import task
 from tests.gateway.conftest import serve_replica
 from tests.gateway.strangers import stranger
 
+NOTIFY = {"notify": {"type": "hook"}}
 SNOOZE = {"lease_token": 1, "error": "later", "counts": False}
 
 
@@ -139,8 +140,18 @@ async def test_what_former_nodes_cannot_read_is_kept_out_of_the_log(
 
 
 @pytest.mark.parametrize("replica", [3], indirect=True)
-async def test_an_action_by_origin_waits_for_the_rules_that_know_the_filter(http):
-    async with http.post("/tasks/cancel", json={"origin": new_id()}) as response:
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("POST", "/tasks/cancel", {"origin": new_id()}),
+        ("POST", "/tasks/cancel", {"parent": new_id()}),
+        ("POST", "/tasks/cancel", {"signal": "go"}),
+        ("POST", "/types/options", {"options": {"pay": NOTIFY}}),
+        ("PUT", "/schedules/a", {"every": 60, "task": {"type": "pay", "data": 5, **NOTIFY}}),
+    ],
+)
+async def test_newer_filters_and_options_wait_for_their_rules(http, method, path, body):
+    async with http.request(method, path, json=body) as response:
         problem = await response.json()
 
     assert (response.status, problem["code"]) == (409, "upgrade_pending")

@@ -161,6 +161,8 @@ async def test_a_lease_carries_all_that_a_run_needs(
             "max_attempts": 4,
             "tenant": None,
             "key": None,
+            "steps": None,
+            "depends_on": None,
             "scheduled_for": None,
         }
     ]

@@ -1,0 +1,119 @@
+"""What tokens allow for steps, children, signals, dependencies and notifications."""
+
+from contextlib import AsyncExitStack
+
+import aiohttp
+import pytest
+import pytest_asyncio
+
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.gateway.wire.ids import new_id
+from tests.gateway.access.conftest import bearer
+from tests.gateway.calls import call
+from tests.gateway.runs import Run
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def session(replica, guarded):
+    """Makes an HTTP client with a new token. The fixture `http` needs none."""
+    await replica.propose(RaiseVersion(NEWEST_VERSION))
+    async with AsyncExitStack() as stack:
+
+        def opened(roles, *queues):
+            token = guarded.issue("shop", roles.split(), queues)
+            made = aiohttp.ClientSession(guarded.url, headers=bearer(token))
+            stack.push_async_callback(made.close)
+            return made
+
+        yield opened
+    guarded.revoke("shop")
+
+
+async def set_queue_of(http, type_, queue):
+    await call(http, "POST", "/types/options", options={type_: {"queue": queue}})
+
+
+async def test_a_worker_reads_and_saves_steps_but_needs_submit_for_a_child(session, http, queue):
+    run = await Run(http, queue).start()
+    run.http = session("work", queue)
+
+    saved, child = await run.add({"name": "a#1", "result": 1}), await run.add(run.child())
+
+    assert saved == (200, await run.get("/steps"))
+    assert (child[0], child[1]["roles"]) == (403, ["submit"])
+
+
+async def test_the_steps_of_another_queue_are_hidden(session, http, queue):
+    run = await Run(http, queue).start()
+    run.http = session("read submit work", "other")
+
+    answers = [await run.add(), await run.signal("go"), await run.post("restart")]
+    answers.append(await run.post("suspend", until=[[]]))
+
+    assert [status for status, _ in answers] == [404] * 4
+    assert (await run.get("/steps"))["code"] == "task_unknown"
+
+
+async def test_a_child_in_the_queue_of_its_type_is_signed_and_inherits(session, http, queue):
+    await set_queue_of(http, queue, queue)
+    run = await Run(session("submit work", queue), queue).start(priority=9)
+
+    _, page = await run.add({"name": "a#1", "task": {"type": queue, "data": 1}})
+
+    _, child = await call(http, "GET", f"/tasks/{page['steps'][0]['task_id']}")
+    assert (child["queue"], child["priority"], child["submitted_by"]) == (queue, 9, "shop")
+
+
+async def test_no_task_and_no_child_can_refer_to_another_queue(session, http, queue):
+    await set_queue_of(http, "hook", "secret")
+    _, hidden = await call(http, "POST", "/tasks", type="t", data=1, queue="secret")
+    run = await Run(session("submit work", queue), queue).start()
+
+    for options, status in (
+        ({"queue": "other"}, 403),
+        ({"notify": {"type": "hook"}}, 403),
+        ({"depends_on": [hidden["id"]]}, 422),
+    ):
+        step = run.child(**options)
+        answers = [await run.add(step), await call(run.http, "POST", "/tasks", **step["task"])]
+
+        assert [answer[0] for answer in answers] == [status, status]
+        assert "secret" not in str(answers)
+
+
+async def test_a_schedule_cannot_notify_another_queue(session, queue):
+    task = {"type": "t", "data": 1, "queue": queue, "notify": {"type": "hook"}}
+
+    status, _ = await call(session("operate", queue), "PUT", "/schedules/a", every=60, task=task)
+
+    assert status == 403
+
+
+async def test_a_notification_stays_in_the_queue_that_was_checked(session, http, queue):
+    own = session("submit", f"{queue}*")
+    task = {"id": new_id(), "type": "t", "data": 1, "queue": queue, "notify": {"type": queue}}
+    await set_queue_of(http, queue, queue)
+    await call(own, "POST", "/tasks", **task)
+    await set_queue_of(http, queue, f"{queue}.new")
+
+    repeated, _ = await call(own, "POST", "/tasks", **task)
+    await call(own, "DELETE", f"/tasks/{task['id']}")
+
+    (told,) = (await call(http, "GET", f"/tasks?type={queue}"))[1]["tasks"]
+    assert (repeated, told["queue"]) == (200, queue)
+
+
+async def test_a_worker_needs_submit_to_set_the_notify_of_a_type(session, http, queue):
+    notify = {"type": "hook", "on": ["failed"]}
+    options = {queue: {"priority": 7, "notify": notify}}
+
+    seen = []
+    for roles in ("work", "work submit", "work"):
+        _, worker = await call(session(roles), "POST", "/workers", options=options)
+        _, task = await call(http, "POST", "/tasks", type=queue, data=1)
+        seen.append((worker.get("ignored_options"), task["priority"], task["notify"]))
+
+    assert seen == [([queue], 7, None), (None, 7, notify), (None, 7, notify)]
