@@ -49,10 +49,11 @@ COMMANDS = {
     "gateway": Home("gateway", "gateway", "Run a gateway that forwards requests to the nodes"),
     "worker": Home("worker", "worker", "Run a worker, which executes tasks"),
     "submit": Home("submit", "submit", "Submit a task, or a file of tasks"),
-    "task": Home("tasks", "show_task", "Show one task or its events"),
+    "task": Home("tasks", "show_task", "Show one task, or its events, steps or children"),
     "output": Home("following", "follow_output", "Follow the values that a task emits"),
     "tasks": Home("tasks", "list_tasks", "List tasks, newest first"),
     "failures": Home("tasks", "list_failures", "List failed tasks by type and error"),
+    "signal": Home("workflows", "send_signal", "Send a signal to a task"),
     "cancel": Home("task_actions", "cancel", "Cancel tasks"),
     "retry": Home("task_actions", "retry", "Retry failed, cancelled or expired tasks"),
     "delete": Home("task_actions", "delete", "Delete tasks permanently"),
@@ -76,6 +77,8 @@ HINTS = {
     "logs": "`quorate task ID` shows a task with its logs, if its worker has --keep-logs.",
     "result": "`quorate task ID` shows a task with its result.",
     "status": "`quorate task ID` shows a task, and `quorate cluster` the nodes.",
+    "steps": "`quorate task ID --steps` shows the steps of a task.",
+    "tree": "`quorate task ID --tree` shows a task with its children.",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
+from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX
 from quorate.gateway.client.submissions import ALL_ARGUMENTS, Submission
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.wire.encoding import Format, encode
@@ -62,15 +63,17 @@ def batches(tasks: Iterable[PlacedTask]) -> Iterator[Batch]:
 
     The tasks already have ids, so a batch can safely be sent twice.
     """
-    batch, size = Batch([], []), 0
+    batch, size, dependencies = Batch([], []), 0, 0
     for place, task in tasks:
         task_bytes = len(encode(task, Format.MSGPACK))
+        own = len(ids) if isinstance(ids := task.get("depends_on"), list) else 0
         is_full = len(batch.tasks) == BATCH_TASKS_MAX or size + task_bytes > BATCH_BYTES_MAX
-        if is_full and batch.tasks:
+        if (is_full or dependencies + own > DEPENDENCIES_MAX) and batch.tasks:
             yield batch
-            batch, size = Batch([], []), 0
+            batch, size, dependencies = Batch([], []), 0, 0
         batch.tasks.append(task)
         batch.places.append(place)
         size += task_bytes
+        dependencies += own
     if batch.tasks:
         yield batch

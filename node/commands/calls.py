@@ -9,8 +9,12 @@ from typing import Any
 import click
 
 from quorate.gateway.client.client import Client
+from quorate.gateway.client.errors import TaskUnknown
+from quorate.gateway.client.failover import Object
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo, echo_progress, escaped
+
+LOOKUPS_MAX = 200  # How many tasks a command looks up at a time.
 
 
 def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[int]]) -> int:
@@ -21,6 +25,14 @@ def with_client(url: str, patience: float, work: Callable[[Client], Awaitable[in
             return await work(client)
 
     return asyncio.run(run())
+
+
+async def task_if_known(client: Client, task_id: str) -> Object | None:
+    """The task, or None if it does not exist or the token may not see it."""
+    try:
+        return await client.task(task_id)
+    except TaskUnknown:
+        return None
 
 
 class ListGroup(click.Group):

@@ -47,7 +47,10 @@ def dlq(
     patience: float,
     wants_json: bool,
 ) -> int:
-    """List dead letters, the tasks that failed in all attempts, oldest failure first."""
+    """List dead letters, the tasks that failed in all attempts, oldest failure first.
+
+    A failed child is not a dead letter: `quorate task ID --tree` shows it with its parent.
+    """
     if hand_down(context, url=url, patience=patience, wants_json=wants_json):
         return 0
 

@@ -28,6 +28,7 @@ PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
 LOOK_EVERY_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
 SHOWN_KEYS = 3  # How many example names `keys` prints for each kind of record.
+TOLD = ("task_id", "step", "queue", "worker_id", "attempt", "lease_token", "node", "error", "by")
 UNTOLD = ("op", "origin", "namespace", "content_type", "policy")  # `monitor` omits these fields.
 KIND_WIDTH = 16  # Length of the longest event kind.
 
@@ -122,9 +123,8 @@ def keys(*, pattern: str, url: str, patience: float, wants_json: bool) -> int:
 
 def event_line(event: Object) -> str:
     """Return an event as text: cluster time in seconds, kind, and the fields that are set."""
-    told = ("task_id", "queue", "worker_id", "attempt", "lease_token", "node", "error", "by")
     # Nodes that run an older version do not send the newer fields.
-    about = " ".join(f"{name}={_word(event[name])}" for name in told if event.get(name) is not None)
+    about = " ".join(f"{name}={_word(event[name])}" for name in TOLD if event.get(name) is not None)
     return f"{event['time'] / 1000:10.3f}  {event['kind']:<{KIND_WIDTH}}  {about}".rstrip()
 
 

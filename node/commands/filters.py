@@ -10,6 +10,7 @@ import click
 
 _DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
 _STATUS = click.option("--status", help="Only tasks with this status, for example failed.")
+_SIGNAL = click.option("--signal", metavar="NAME", help="Only tasks that wait for this signal.")
 _OPTIONS = (
     click.option("--queue", help="Only tasks in this queue."),
     click.option("--type", help="Only tasks of this type."),
@@ -19,6 +20,7 @@ _OPTIONS = (
     click.option("--tenant", help="Only tasks of this tenant."),
     click.option("--key", help="Only tasks with this key."),
     click.option("--origin", metavar="ID", help="Only tasks that this task's handler submitted."),
+    click.option("--parent", metavar="ID", help="Only the children of this task."),
     click.option(
         "--meta",
         metavar="NAME=VALUE",
@@ -58,6 +60,8 @@ _NAMES = (
     "tenant",
     "key",
     "origin",
+    "parent",
+    "signal",
     "created_after",
     "created_before",
     "finished_after",
@@ -79,7 +83,7 @@ def filter_options(
             return command(**given)
 
         added = with_filters
-        for option in reversed((_STATUS, *_OPTIONS) if has_status else _OPTIONS):
+        for option in reversed((_STATUS, _SIGNAL, *_OPTIONS) if has_status else _OPTIONS):
             added = option(added)
         return added
 

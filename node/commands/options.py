@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Callable
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from quorate.gateway.client.declarations import parse_rate
+from quorate.gateway.wire.encoding import Format, Undecodable, decode
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -73,6 +75,19 @@ def named_number(written: str) -> tuple[str, int]:
 def share(written: str) -> tuple[str, int]:
     """Parse a limit's name and the units that a task uses: `openai=2`, or `openai` for 1."""
     return named_number(written) if "=" in written else (written, 1)
+
+
+def json_value(data: str | None) -> Any:
+    """Read the argument JSON. If it is left out, the value is None."""
+    if data is None:
+        return None
+    try:
+        # Restore the original bytes, so that invalid UTF-8 is reported by the decoder.
+        return decode(data.encode(errors="surrogateescape"), Format.JSON)
+    except Undecodable as error:
+        quoted = json.dumps(data, ensure_ascii=False)
+        hint = f"; a string needs its own quotes: {quoted!r}" if data[:1].isalnum() else ""
+        raise click.BadParameter(f"{error}{hint}", param_hint="JSON") from None
 
 
 def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:

@@ -135,7 +135,10 @@ def resume(*, name: str, url: str, patience: float, wants_json: bool) -> int:
 @wait_option
 @client_options
 def purge(*, name: str, yes: bool, waits: bool, url: str, patience: float, wants_json: bool) -> int:
-    """Delete all waiting tasks of the queue NAME permanently. Running tasks continue."""
+    """Delete all waiting tasks of the queue NAME permanently.
+
+    Running tasks continue, and so do those whose handlers have added steps.
+    """
     if not yes:
         confirm(f"Delete all waiting tasks of {name}?")
 

@@ -4,36 +4,41 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator
-from functools import partial
+from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import click
 
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX, StepKind
 from quorate.gateway.client.client import Client
-from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.client.errors import TaskEnded
 from quorate.gateway.client.failover import Object
 from quorate.gateway.resources.task_options import STORED
 from quorate.gateway.resources.task_responses import shown_task
 from quorate.gateway.wire.encoding import decode_stored
 from quorate.node.commands.batches import batches
-from quorate.node.commands.calls import number_of_tasks, with_client
+from quorate.node.commands.calls import LOOKUPS_MAX, number_of_tasks, task_if_known, with_client
 from quorate.node.commands.events import INDEX_MAX
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import as_json
 from quorate.node.terminal import echo
 
-LOOKUPS_MAX = 200  # How many tasks are looked up in the cluster at a time.
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"
+_CHILD = "with a parent; only the parent can create its children"
+_BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
+_DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
 # `unique` is not copied, because only a digest of its key is stored.
 _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name != "unique"))
 
@@ -50,6 +55,12 @@ _COPIED = ("id", "type", "run_at", *(each.name for each in STORED if each.name !
 @click.option(
     "--finished", "has_finished", is_flag=True, help="Also tasks that had ended; they run again."
 )
+@click.option(
+    "--repeat-steps",
+    "repeats_steps",
+    is_flag=True,
+    help="Also tasks whose handlers had added steps; all their steps run again.",
+)
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only list the tasks.")
 @client_options
 def resubmit(
@@ -58,6 +69,7 @@ def resubmit(
     from_index: int,
     queues: tuple[str, ...],
     has_finished: bool,
+    repeats_steps: bool,
     is_dry_run: bool,
     url: str,
     patience: float,
@@ -67,7 +79,8 @@ def resubmit(
 
     SOURCE is a backup, or the data directory of a stopped node. The tasks keep their ids, their
     order and their options, so the command can safely be repeated. Tasks that a schedule submitted
-    are left out, because only the schedule can give a task its occurrence.
+    are left out, because only the schedule can give a task its occurrence. So are children, and
+    tasks with a dependency that is neither in the cluster nor submitted with them.
     """
     machine = (read_directory(source) if source.is_dir() else read_backup(source)).machine
     tasks = (
@@ -78,16 +91,18 @@ def resubmit(
         and (not queues or task.spec.queue in queues)
     )
 
-    submission = None if is_dry_run else partial(_submission, machine)
-
     async def work(client: Client) -> int:
-        counts: Counter[str] = Counter()
-        async for task_id in _resubmitted(client, tasks, submission, counts):
-            echo(as_json({"task_id": task_id}) if wants_json else task_id)
+        selection = _Selection(client, repeats_steps=repeats_steps)
+        async for lacked in selection.among(tasks):
+            if not is_dry_run:
+                await _submit(client, machine, lacked)
+            for task in lacked:
+                echo(as_json({"task_id": task.id}) if wants_json else task.id)
+        counts = selection.counts
         done = "would be submitted" if is_dry_run else "submitted"
         said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
         echo(said, err=True)
-        for reason in (_SCHEDULED, _HIDDEN):
+        for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DEPENDANT):
             if counts[reason]:
                 echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
         return 0
@@ -95,47 +110,84 @@ def resubmit(
     return with_client(url, patience, work)
 
 
-async def _resubmitted(
-    client: Client,
-    tasks: Iterator[Task],
-    submission: Callable[[Task], Object] | None,
-    counts: Counter[str],
-) -> AsyncIterator[str]:
-    """Yield the id of each task that the cluster lacks, and submit it if *submission* is given."""
-    queues = (await client.call("access"))["queues"]
-    patterns = None if queues is None else tuple(queues)
-    for some in _portions(tasks):
-        fates = await asyncio.gather(*(_fate(client, task, patterns) for task in some))
-        counts.update(fates)
-        lacked = [task for task, fate in zip(some, fates, strict=True) if fate == "new"]
-        if submission is not None:
-            for batch in batches((task.id, submission(task)) for task in lacked):
-                await client.call("submit_batch", {"tasks": batch.tasks})
-        for task in lacked:
-            yield task.id
+class _Selection:
+    """Finds the tasks that must be submitted, and counts the others by their reason."""
+
+    def __init__(self, client: Client, *, repeats_steps: bool) -> None:
+        self.counts: Counter[str] = Counter()
+        self._client = client
+        self._repeats_steps = repeats_steps
+        self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
+
+    async def among(self, tasks: Iterator[Task]) -> AsyncIterator[list[Task]]:
+        """Yield the selected tasks in their order, some at a time."""
+        queues = (await self._client.call("access"))["queues"]
+        patterns = None if queues is None else tuple(queues)
+        while some := list(islice(tasks, LOOKUPS_MAX)):
+            await self._look_up({id_ for task in some for id_ in (task.id, *_dependencies(task))})
+            lacked = []
+            for task in some:
+                fate = self._fate(task) if matches(patterns, task.spec.queue) else _HIDDEN
+                self.counts[fate] += 1
+                if fate == "new":
+                    self._exists[task.id] = True
+                    lacked.append(task)
+            yield lacked
+
+    async def _look_up(self, task_ids: set[str]) -> None:
+        unknown = (each for each in task_ids if each not in self._exists)
+        while some := list(islice(unknown, LOOKUPS_MAX)):
+            found = await asyncio.gather(*(task_if_known(self._client, each) for each in some))
+            self._exists.update(zip(some, map(bool, found), strict=True))
+
+    def _fate(self, task: Task) -> str:
+        """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
+        if self._exists[task.id]:
+            return "had"
+        if task.spec.schedule is not None:
+            return _SCHEDULED
+        if task.spec.is_child:
+            return _CHILD
+        if task.spec.has_steps and not self._repeats_steps:
+            return _BEGUN
+        return "new" if all(self._exists[each] for each in _dependencies(task)) else _DEPENDANT
 
 
-def _portions(tasks: Iterator[Task]) -> Iterator[list[Task]]:
-    while some := list(islice(tasks, LOOKUPS_MAX)):
-        yield some
+def _dependencies(task: Task) -> list[str]:
+    """The ids of the tasks that it waits for. They differ from `depends_on` for duplicates."""
+    own = steps_of(task)
+    if own is None:
+        return []
+    given = (task.extras or NO_EXTRAS).depends_on
+    return [own.by_name[DEPENDENCY_PREFIX + each].task_id or each for each in given]
 
 
-async def _fate(client: Client, task: Task, patterns: Patterns) -> str:
-    """Return "new" if the task must be submitted, "had" if it exists, or why it is left out."""
-    if not matches(patterns, task.spec.queue):
-        return _HIDDEN
-    try:
-        await client.task(task.id)
-    except RequestRefused as error:
-        if error.code != "task_unknown":
-            raise
-        return "new" if task.spec.schedule is None else _SCHEDULED
-    return "had"
+async def _submit(client: Client, machine: StateMachine, tasks: list[Task]) -> None:
+    for batch in batches((task.id, _submission(machine, task)) for task in tasks):
+        await client.call("submit_batch", {"tasks": batch.tasks})
+    for task in tasks:
+        with suppress(TaskEnded):  # A handler need not read all its signals.
+            await _send_signals(client, task)
+
+
+async def _send_signals(client: Client, task: Task) -> None:
+    """Send the task's signals again, because their senders will not."""
+    own = steps_of(task)
+    if own is None:
+        return
+    ids = {step: signal_id for signal_id, step in (own.signal_ids or {}).items()}
+    for step in own.by_name.values():
+        if step.kind is StepKind.SIGNAL:
+            stored, content_type, _, _ = step.outcome or StepOutcome()
+            value: Any = decode_stored(stored, content_type) if stored and content_type else None
+            name = step.name.removeprefix(SIGNAL_PREFIX).partition("#")[0]
+            await client.signal(task.id, name, value, id=ids.get(step.name))
 
 
 def _submission(machine: StateMachine, task: Task) -> Object:
     view = machine.answer(GetTask(task.id))
     assert view is not None
-    shown = dict(shown_task(view)) | {"argument": task.spec.argument}
+    exact = {"argument": task.spec.argument, "depends_on": _dependencies(task) or None}
+    shown = dict(shown_task(view)) | exact
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
     return options | {"data": decode_stored(view.payload, view.content_type)}

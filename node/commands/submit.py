@@ -5,7 +5,6 @@ The tasks of a file are submitted in batches, with one request for each batch.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import IO, TYPE_CHECKING, Any
@@ -16,11 +15,10 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import InvalidRequest, RequestRefused
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.submissions import Submission, requested
-from quorate.gateway.wire.encoding import Format, Undecodable, decode
 from quorate.node.commands.batches import Batch, PlacedTask, batches, tasks_of_type, whole_tasks
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.cells import DATE_ORDERS, Notation
-from quorate.node.commands.options import client_options
+from quorate.node.commands.options import client_options, json_value
 from quorate.node.commands.output import as_json
 from quorate.node.commands.records import Unreadable, rows_or_json_records
 from quorate.node.commands.task_flags import chosen_options, task_flags
@@ -104,7 +102,7 @@ def submit(
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
-    body = Submission(type_, _parse(data), **chosen).body()
+    body = Submission(type_, json_value(data), **chosen).body()
     if modules:
         with _application(modules) as application:
             body = requested(application.handler_of(type_).options) | body
@@ -216,15 +214,3 @@ def _show_end(task: Object, *, wants_json: bool) -> int:
     else:
         echo(f"quorate: task {task['id']} {task['status']}: {task['error']}", err=True)
     return 0 if is_completed else 1
-
-
-def _parse(data: str | None) -> Any:
-    if data is None:
-        return None
-    try:
-        # Restore the original bytes, so that invalid UTF-8 is reported by the decoder.
-        return decode(data.encode(errors="surrogateescape"), Format.JSON)
-    except Undecodable as error:
-        quoted = json.dumps(data, ensure_ascii=False)
-        hint = f"; a string needs its own quotes: {quoted!r}" if data[:1].isalnum() else ""
-        raise click.BadParameter(f"{error}{hint}", param_hint="JSON") from None

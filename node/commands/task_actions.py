@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Literal, NamedTuple
 
 import click
@@ -46,33 +47,50 @@ _DELETE = _Action("delete", "deleted", None, Client.delete_tasks)
 
 @click.command(short_help="Cancel tasks.")
 @_ids
+@click.option(
+    "--force",
+    is_flag=True,
+    help="With IDs: end the tasks and their descendants at once, without running a compensation.",
+)
 @filter_options()
 @_all
 @_dry_run
 @yes_option
 @wait_option
 @client_options
-def cancel(**given: Any) -> int:
+def cancel(*, force: bool, **given: Any) -> int:
     """Cancel the tasks with the given IDs, or all unfinished tasks that match the filters.
 
-    If a task is running, its worker stops it.
+    If a task is running, its worker stops it. A task with steps first cancels its children, and may
+    then undo its work.
     """
-    return _run(_CANCEL, **given)
+    if force and not given["task_ids"]:
+        raise click.UsageError("--force requires IDs")
+    return _run(_CANCEL._replace(one=partial(Client.cancel, force=force)), **given)
 
 
 @click.command(short_help="Retry failed, cancelled or expired tasks.")
 @_ids
+@click.option(
+    "--from",
+    "from_step",
+    metavar="STEP",
+    help="With IDs: also run this step and all later ones again, for example 'reserve#1'.",
+)
 @filter_options()
 @_all
 @_dry_run
 @wait_option
 @client_options
-def retry(**given: Any) -> int:
+def retry(*, from_step: str | None, **given: Any) -> int:
     """Run the tasks with the given IDs again, or all failed tasks that match the filters.
 
-    With IDs or --status, cancelled and expired tasks can be retried too.
+    With IDs or --status, cancelled and expired tasks can be retried too. A task keeps its completed
+    steps. To run a child again, retry its parent.
     """
-    return _run(_RETRY, yes=True, **given)
+    if from_step is not None and not given["task_ids"]:
+        raise click.UsageError("--from requires IDs")
+    return _run(_RETRY._replace(one=partial(Client.retry, from_step=from_step)), yes=True, **given)
 
 
 @click.command(short_help="Delete tasks permanently.")
@@ -142,4 +160,6 @@ async def each(
             continue
         told = {"id": task_id, "status": "removed"} if task is None else task
         echo(as_json(told) if wants_json else f"{task_id}  {told['status']}")
+        if told.get("step_counts") and told["cancel_requested"] and not told["finished_at"]:
+            echo(f"quorate: {task_id} ends after its compensation; --force ends it now", err=True)
     return status

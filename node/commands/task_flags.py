@@ -17,6 +17,14 @@ from quorate.node.commands.options import Number, share
 F = TypeVar("F", bound=Callable[..., Any])
 Schema = Mapping[str, Any]
 
+
+def _notification(written: str) -> dict[str, Any]:
+    type_, has_statuses, statuses = written.rpartition("=")
+    if not has_statuses:
+        return {"type": written}
+    return {"type": type_, "on": statuses.replace(",", " ").split()}
+
+
 # Settings that do not follow from an option's schema.
 _SPECIAL: Mapping[str, Mapping[str, Any]] = {
     "id": {"metavar": "UUID"},
@@ -25,6 +33,8 @@ _SPECIAL: Mapping[str, Mapping[str, Any]] = {
     "priority": {"metavar": "low|normal|high|critical|0-9"},
     "unique": {"metavar": "waiting|unfinished|SECONDS"},
     "limits": {"type": share, "metavar": "NAME[=N]"},
+    "depends_on": {"metavar": "ID"},
+    "notify": {"type": _notification, "multiple": False, "metavar": "TYPE[=STATUS,...]"},
 }
 
 
@@ -32,7 +42,8 @@ def task_flags(function: F) -> F:
     """Add a flag for each task option. `chosen_options` converts their values."""
     for option in reversed(OF_USERS):
         settings = {**_settings(option.check.schema), **_SPECIAL.get(option.name, {})}
-        add = click.option(flag_of(option.name), option.name, help=_help(option), **settings)
+        text = _help(option) + (" Can be repeated." if settings.get("multiple") else "")
+        add = click.option(flag_of(option.name), option.name, help=text, **settings)
         function = add(function)
     return function
 
@@ -56,9 +67,7 @@ def _help(option: Option[Any]) -> str:
     def as_flag(quoted: re.Match[str]) -> str:
         return flag_of(quoted[1]) if quoted[1] in OPTIONS else quoted[1]
 
-    text = re.sub(r"`(\w+)`", as_flag, option.description)
-    is_repeated = option.check.schema.get("type") in ("array", "object")
-    return f"{text} Can be repeated." if is_repeated else text
+    return re.sub(r"`(\w+)`", as_flag, option.description)
 
 
 def _settings(schema: Schema) -> dict[str, Any]:

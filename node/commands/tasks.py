@@ -16,6 +16,7 @@ from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
 from quorate.node.commands.output import print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
+from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.node.terminal import echo
 
 LIMIT_MAX = 1_000_000_000
@@ -30,6 +31,13 @@ EVENT_COLUMNS = ("time", "kind", "status", "worker_id", "lease_token", "attempt"
 @click.argument("task_id", metavar="ID")
 @wait_options(help="Wait for the task to end.")
 @click.option("--events", "wants_events", is_flag=True, help="Show the task's events instead.")
+@click.option("--steps", "wants_steps", is_flag=True, help="Show the task's steps instead.")
+@click.option(
+    "--tree",
+    "wants_tree",
+    is_flag=True,
+    help="Show the task's descendants and dependencies instead.",
+)
 @client_options
 def show_task(
     *,
@@ -37,11 +45,15 @@ def show_task(
     waits: bool,
     wait_timeout: float | None,
     wants_events: bool,
+    wants_steps: bool,
+    wants_tree: bool,
     url: str,
     patience: float,
     wants_json: bool,
 ) -> int:
     """Show the task with this ID: its status, result, settings, exceptions and logs."""
+    if wants_events + wants_steps + wants_tree > 1:
+        raise click.UsageError("give only one of --events, --steps and --tree")
 
     async def work(client: Client) -> int:
         if waits or wait_timeout is not None:
@@ -52,6 +64,8 @@ def show_task(
             events = await client.task_events(task_id)
             least = ("lease_token", "worker_id", "error")
             print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+        elif wants_steps or wants_tree:
+            await (print_steps if wants_steps else print_tree)(client, task, wants_json=wants_json)
         else:
             logs = await _logs_of(client, task)
             if wants_json:

@@ -72,6 +72,8 @@ async def _reason(client: Client, task: Object) -> str:
         case "pending", _:
             is_paused = (await client.queue(task["queue"]))["paused"]
             return f"queue {task['queue']!r} is paused" if is_paused else "all workers are busy"
+        case "blocked", _:
+            return str(task["waiting_detail"])
         case "scheduled", _:
             return f"the task is scheduled for {task['run_at']}"
         case "retrying", "snooze":
@@ -88,4 +90,5 @@ def _unserved(task: Object) -> str:
     """Return a message saying that no connected worker serves the task's type, queue and tags."""
     wanted = f"type {task['type']!r} from queue {task['queue']!r}"
     tags = f" with {', '.join(task['requires'])}" if task["requires"] else ""
-    return f"no connected worker serves {wanted}{tags}"
+    able = " that can run steps" if task.get("step_counts") and task["deliveries"] else ""
+    return f"no connected worker{able} serves {wanted}{tags}"

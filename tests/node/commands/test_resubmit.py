@@ -5,6 +5,7 @@ import json
 
 from quorate import BlockingClient
 from quorate.gateway.wire.ids import new_id
+from tests.runs_by_hand import child, run_next
 
 
 def test_only_the_missing_tasks_of_the_chosen_queue_come_back(command_line, small_cluster):
@@ -48,3 +49,30 @@ def test_a_compressed_backup_is_not_called_damaged(command_line, tmp_path):
 
     assert done.returncode == 1
     assert done.stderr == "quorate: the backup is compressed; unpack it with gunzip first\n"
+
+
+def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cluster):
+    type_ = new_id()
+    with BlockingClient(small_cluster[0]) as client:
+        first = client.submit(f"before {type_}").id
+        since = str(client.task_events(first)[0]["index"])
+        second = client.submit(f"before {type_}", depends_on=[first]).id
+        begun = client.submit(type_).id
+        run_next(client, type_, child("pay#1", f"in {type_}"), until=["pay#1"])
+        last = client.submit(type_, depends_on=[second, begun], on_dependency="run").id
+        client.signal(begun, "ok", b"yes", id="first")
+        client.backup(command_line.directory / "b")
+        for each in (last, begun, first):
+            client.cancel(each, force=True)
+    arguments = ("resubmit", "b", "--from-index", since, "--url", quorate_cluster.url)
+
+    careful = command_line.run(*arguments)
+    repeating = command_line.run(*arguments, "--repeat-steps")
+
+    assert (careful.stdout.split(), repeating.stdout.split()) == ([first, second], [begun, last])
+    for reason in ("a parent", "saved steps", "a dependency"):
+        assert f"left out: 1 task with {reason}" in careful.stderr
+    with BlockingClient(quorate_cluster.url) as client:
+        assert client.task(last)["depends_on"] == [second, begun]
+        assert client.signal(begun, "ok", b"yes", id="first")["duplicate"]
+        assert [step["result"] for step in client.steps(begun)] == [b"yes"]

@@ -18,6 +18,8 @@ def test_each_option_of_the_client_has_a_flag():
         ("--limit openai=2 --limit db", {"limits": {"openai": 2, "db": 1}}),
         ("--unique 60", {"unique": 60}),
         ("--unique waiting", {"unique": "waiting"}),
+        ("--notify alert", {"notify": {"type": "alert"}}),
+        ("--notify a=b=", {"notify": {"type": "a=b", "on": []}}),
         ("--delay 0", {"delay": 0}),
     ],
 )

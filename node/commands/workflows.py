@@ -1,0 +1,109 @@
+"""`quorate signal`, and the steps and the tree that `quorate task` shows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import click
+
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.failover import Object
+from quorate.node.commands.calls import LOOKUPS_MAX, task_if_known, with_client
+from quorate.node.commands.options import client_options, json_value
+from quorate.node.commands.output import as_json, print_table
+from quorate.node.terminal import echo
+
+STEP_COLUMNS = ("name", "kind", "status", "created_at", "finished_at", "task_id", "detail")
+STEP_LEAST_FIRST = ("created_at", "task_id", "kind", "finished_at")
+TREE_COLUMNS = ("step", "type", "status", "id", "detail")
+DETAIL_CHARACTERS_MAX = 100
+
+
+@click.command("signal")
+@click.argument("task_id", metavar="ID")
+@click.argument("name")
+@click.argument("data", metavar="[JSON]", required=False)
+@click.option(
+    "--id", "signal_id", help="An id for this signal. Repeating it stores no second signal."
+)
+@client_options
+def send_signal(
+    *,
+    task_id: str,
+    name: str,
+    data: str | None,
+    signal_id: str | None,
+    url: str,
+    patience: float,
+    wants_json: bool,
+) -> int:
+    """Send the signal NAME with JSON as its data to a task, and print the step that stores it.
+
+    \b
+    Example: quorate signal ID approved true
+    """
+    value = json_value(data)
+
+    async def work(client: Client) -> int:
+        answer = await client.signal(task_id, name, value, id=signal_id)
+        if answer.get("duplicate") and signal_id is not None and not wants_json:
+            echo("No new signal was stored, because this one already exists.", err=True)
+        echo(as_json(answer) if wants_json else answer["step"])
+        return 0
+
+    return with_client(url, patience, work)
+
+
+async def print_steps(client: Client, task: Object, *, wants_json: bool) -> None:
+    """Print the task's steps in the order of adding, and what it waits for."""
+    steps = await _steps_of(client, task)
+    rows = steps if wants_json else [step | {"detail": _detail_of(step)} for step in steps]
+    print_table(rows, STEP_COLUMNS, least_first=STEP_LEAST_FIRST, wants_json=wants_json)
+    if task["status"] == "blocked" and not wants_json:  # A signal is no step until it arrives.
+        echo(f"quorate: {task['waiting_detail']}", err=True)
+
+
+async def print_tree(client: Client, task: Object, *, wants_json: bool) -> None:
+    """Print the task and its descendants, with the direct dependencies of each."""
+    rows = [task | {"depth": 0, "step": None}, *[row async for row in _below(client, task, 1)]]
+    if not wants_json:
+        rows = [row | {"step": _branch_of(row), "detail": _detail_of(row)} for row in rows]
+    print_table(rows, TREE_COLUMNS, least_first=("detail", "type"), wants_json=wants_json)
+
+
+async def _steps_of(client: Client, task: Object) -> list[Object]:
+    # Nodes that run an older version have neither the field nor the call.
+    return await client.steps(task["id"]) if task.get("step_counts") else []
+
+
+async def _below(client: Client, task: Object, depth: int) -> AsyncIterator[Object]:
+    """Yield the tasks of the steps, depth first. If a task is gone, its step describes it."""
+    steps = [step for step in await _steps_of(client, task) if step["task_id"]]
+    for start in range(0, len(steps), LOOKUPS_MAX):
+        some = steps[start : start + LOOKUPS_MAX]
+        found = await asyncio.gather(*(task_if_known(client, step["task_id"]) for step in some))
+        for step, other in zip(some, found, strict=True):
+            kept = {name: step[name] for name in ("status", "result", "error")}
+            yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
+            if other is not None and other["parent"] == task["id"]:
+                async for row in _below(client, other, depth + 1):
+                    yield row
+
+
+def _branch_of(row: Object) -> str:
+    name: str = row["step"] or "."
+    indent: str = "  " * row["depth"]
+    return indent + ("(dependency)" if name.startswith(DEPENDENCY_PREFIX) else name)
+
+
+def _detail_of(row: Object) -> str:
+    """What a step or a task waits for, or the start of what it has ended with."""
+    if row.get("until"):
+        return f"until {row['until']}"
+    if row["status"] == "completed":
+        text = "" if row["result"] is None else as_json(row["result"])
+    else:
+        text = row.get("waiting_detail") or row["error"] or ""
+    return text if len(text) <= DETAIL_CHARACTERS_MAX else f"{text[:DETAIL_CHARACTERS_MAX]}…"

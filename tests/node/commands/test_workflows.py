@@ -1,0 +1,132 @@
+"""The command line with steps, signals, children and dependencies."""
+
+import json
+import re
+from types import SimpleNamespace
+
+import pytest
+
+from quorate import BlockingClient
+from quorate.gateway.wire.ids import new_id
+from quorate.node.commands.batches import batches
+from quorate.node.commands.events import event_line
+from tests.runs_by_hand import child, run_next
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def run(quorate_cluster, command_line):
+    return lambda *arguments: command_line.run(*arguments, "--url", quorate_cluster.url)
+
+
+@pytest.fixture
+def ids(client):
+    """An order with a dependency, a failed child and a grandchild. It waits for a signal."""
+    client.submit("order", depends_on=[client.submit("quote")])
+    steps = {"name": "reserve#1", "result": 7}, child("pay#1", "pay"), child("ship#1", "ship")
+    return SimpleNamespace(
+        quote=run_next(client, "quote"),
+        order=run_next(client, "order", *steps, until=["signal:ok#1"]),
+        pay=run_next(client, "pay", error="no\x1b\nluck"),
+        ship=run_next(client, "ship", child("label#1", "label"), until=["label#1"]),
+        label=next(client.tasks(type="label"))["id"],
+    )
+
+
+def cells(done):
+    return [re.split(r"(?<=\S)  +", line) for line in done.stdout.splitlines()[1:]]
+
+
+def test_steps_are_listed_with_what_the_task_waits_for(run, ids):
+    done = run("task", ids.order, "--steps")
+
+    assert [(*row[:3], row[-1]) for row in cells(done)] == [
+        (f"dependency:{ids.quote}", "task", "completed", '"done"'),
+        ("reserve#1", "function", "completed", "7"),
+        ("pay#1", "task", "failed", r"no\x1b\nluck"),
+        ("ship#1", "task", "open", ids.ship),
+    ]
+    assert done.stderr == "quorate: the task waits for the signal 'ok'\n"
+    assert "waits for the signal 'ok'" in run("task", ids.order, "--wait-timeout", "0").stderr
+
+
+def test_the_tree_has_dependencies_and_descendants_even_if_they_are_gone(run, ids):
+    run("delete", "--parent", ids.order, "--status", "failed", "--yes")
+
+    assert [row[:-1] for row in cells(run("task", ids.order, "--tree"))] == [
+        [".", "order", "blocked", ids.order],
+        ["  (dependency)", "quote", "completed", ids.quote],
+        ["  pay#1", "failed", ids.pay],
+        ["  ship#1", "ship", "blocked", ids.ship],
+        ["    label#1", "label", "pending", ids.label],
+    ]
+
+
+def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, ids):
+    found = json.loads(run("tasks", "--signal", "ok", "--json").stdout)["id"]
+
+    first, second = (run("signal", found, "ok", '{"by": "Ann"}', "--id", "a") for _ in range(2))
+
+    assert first.stdout == second.stdout == "signal:ok#1\n"
+    assert (first.stderr, "already exists" in second.stderr) == ("", True)
+    assert client.steps(ids.order)[-1]["result"] == {"by": "Ann"}
+
+
+def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
+    asked = run("cancel", ids.order)
+    forced = run("cancel", ids.order, "--force")
+    retried = run("retry", ids.order, "--from", "reserve#1")
+
+    assert "--force ends it now" in asked.stderr
+    assert (forced.stdout, forced.stderr) == (f"{ids.order}  cancelled\n", "")
+    assert retried.stdout == f"{ids.order}  pending\n"
+    assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
+
+
+def test_a_failed_child_is_no_dead_letter(run, ids):
+    refused = run("dlq", "retry", ids.pay)
+
+    assert (refused.returncode, f"retry its parent {ids.order}" in refused.stderr) == (1, True)
+    assert cells(run("dlq")) == []
+
+
+def test_events_name_their_step(client, ids):
+    event = next(client.events(task=ids.ship, kind="step", from_oldest=True))
+
+    assert " step=label#1 " in event_line(event)
+
+
+def test_a_task_is_submitted_with_a_dependency_and_a_notification(run, client):
+    first = client.submit("quote").id
+    flags = ("--depends-on", first, "--on-dependency", "run", "--notify", "alert=failed,expired")
+
+    task = json.loads(run("submit", "order", *flags, "--json").stdout)
+
+    assert (task["depends_on"], task["on_dependency"]) == ([first], "run")
+    assert task["notify"] == {"type": "alert", "on": ["failed", "expired"]}
+
+
+def test_a_file_with_many_dependencies_is_sent_in_several_requests():
+    tasks = [("line", {"depends_on": [new_id()] * 5_000})] * 5
+
+    assert [len(batch.tasks) for batch in batches(tasks)] == [2, 2, 1]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("cancel --all --force", "--force requires IDs"),
+        ("retry --all --from a#1", "--from requires IDs"),
+        ("task x --steps --tree", "give only one of"),
+        ("signal x ok yes", "a string needs its own quotes"),
+    ],
+)
+def test_wrong_usage_is_explained(run, arguments, message):
+    done = run(*arguments.split())
+
+    assert (done.returncode, message in done.stderr) == (2, True)
