@@ -31,7 +31,7 @@ export function read(path, query = {}) {
 	return get(path, { ...query, consistency: "stale", min_index: written.index || null });
 }
 
-/** Send a request that changes something. */
+/** Send a request that changes something. `body` is an object, or its text in JSON. */
 export async function change(method, path, body, patience) {
 	return ask(method, path, { body, patience });
 }
@@ -43,7 +43,7 @@ async function ask(method, path, { query = {}, body, patience = PATIENCE_MS }) {
 		headers: { Accept: "application/json", ...authorization() },
 	};
 	if (body !== undefined) {
-		options.body = JSON.stringify(body);
+		options.body = typeof body === "string" ? body : JSON.stringify(body);
 		options.headers["Content-Type"] = "application/json";
 	}
 	let response, content;

@@ -39,8 +39,8 @@ function show() {
 
 /**
  * Ask for confirmation. Resolves to the values of the `fields` if the user agrees, and otherwise to
- * null. Each field is `[name, label, example, required, value]`. The button's label is `verb`, by
- * default the first word of the question.
+ * null. Each field is `[name, label, example, required, value, mistakeIn]`; the last returns a
+ * message or "". The button's label is `verb`, by default the first word of the question.
  */
 export function agreed({ question, detail, fields = [], verb, isDangerous = false }) {
 	return new Promise((resolve) => {
@@ -50,7 +50,7 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 			h(
 				"form",
 				{ method: "dialog" },
-				fields.map(([name, label, example, required = true, value = null], at) =>
+				fields.map(([name, label, example, required = true, value = null, mistakeIn], at) =>
 					h(
 						"label",
 						label,
@@ -59,6 +59,8 @@ export function agreed({ question, detail, fields = [], verb, isDangerous = fals
 							placeholder: example,
 							value,
 							required,
+							oninput:
+								mistakeIn && (({ target }) => target.setCustomValidity(mistakeIn(target.value))),
 							autofocus: at === 0,
 							autocomplete: "off",
 						}),

@@ -9,12 +9,12 @@ const ACTIONS = {
 	retry: {
 		verb: "Retry",
 		past: "put back into the queue",
-		detail: "Each runs again, and its attempts count from 0.",
+		detail: "Each runs again, and its attempts count from 0. Completed steps are kept.",
 	},
 	cancel: {
 		verb: "Cancel",
 		past: "cancelled",
-		detail: "Workers are asked to stop the running tasks.",
+		detail: "Workers are asked to stop the running tasks. Workflows may first undo their work.",
 	},
 	delete: {
 		verb: "Delete",

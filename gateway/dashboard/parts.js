@@ -11,6 +11,7 @@ const SIGNS = {
 	blocked: ["◌", "quiet"],
 	pending: ["○", ""],
 	processing: ["◐", "busy"],
+	open: ["◐", "busy"],
 	retrying: ["↻", "warn"],
 	completed: ["✓", "good"],
 	failed: ["✕", "bad"],
@@ -24,16 +25,8 @@ const SIGNS = {
 	inconclusive: ["?", "warn"],
 };
 
-export const STATUSES = [
-	"scheduled",
-	"pending",
-	"processing",
-	"retrying",
-	"completed",
-	"failed",
-	"cancelled",
-	"expired",
-];
+export const OPEN = ["scheduled", "blocked", "pending", "processing", "retrying"];
+export const STATUSES = [...OPEN, "completed", "failed", "cancelled", "expired"];
 
 export function status(name, label = name) {
 	const [sign, colour] = SIGNS[name] ?? ["·", ""];
@@ -68,7 +61,10 @@ export const unservedTag = () => signTag("✕", "no worker", "bad");
 
 export const p = (...content) => h("p", content);
 
-/** A table. `columns` maps each column's heading to its class. A row is `{ key, cells, class }`. */
+/**
+ * A table. `columns` maps each column's heading to its class. A row is
+ * `{ key, cells, class, style }`. A single cell fills its row.
+ */
 export function table(name, columns, rows) {
 	const classes = Object.values(columns);
 	return h(
@@ -90,8 +86,10 @@ export function table(name, columns, rows) {
 				rows.map((row) =>
 					h(
 						"tr",
-						{ key: row.key, class: row.class },
-						row.cells.map((cell, at) => h("td", { class: classes[at] }, cell)),
+						{ key: row.key, class: row.class, style: row.style },
+						row.cells.length === 1
+							? h("td", { colspan: classes.length }, row.cells)
+							: row.cells.map((cell, at) => h("td", { class: classes[at] }, cell)),
 					),
 				),
 			),
@@ -159,6 +157,19 @@ export const titled = (heading, ...actions) =>
 export function block(name, value, kind = "") {
 	const text = kind === "error" ? value : JSON.stringify(value, null, 2);
 	return h("section", { class: `block ${kind}` }, h("h2", name), h("pre", { tabindex: "0" }, text));
+}
+
+/** What the worker of a failed attempt or step reported. */
+export function exception({ attempt, type, traceback, attributes }, options = {}) {
+	const told = Object.entries(attributes).map(([name, value]) => fact(name, JSON.stringify(value)));
+	if (!told.length && !traceback) return null;
+	return h(
+		"details",
+		{ key: `attempt${attempt}`, class: "exception", ...options },
+		h("summary", attempt && `Attempt ${attempt}: `, type ?? "exception"),
+		told.length > 0 && h("dl.facts", told),
+		traceback && h("pre", { tabindex: "0" }, traceback),
+	);
 }
 
 /** The modules that declare a limit, a queue or a schedule. */

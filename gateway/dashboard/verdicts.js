@@ -173,6 +173,12 @@ function ofWaiting(queues, stuck) {
 	const path = ["queues"];
 	const waiting = queues.filter((queue) => queue.depth.pending);
 	const total = sum(waiting, (queue) => queue.depth.pending);
+	const blocked = sum(queues, (queue) => queue.depth.blocked ?? 0);
+	if (!total && blocked)
+		return good(
+			`No task waits for a worker. ${counted(blocked, "task is", "tasks are")} blocked.`,
+			{ path },
+		);
 	if (!total) return good("No task waits.", { path });
 	const longest = Math.max(...waiting.map((queue) => queue.oldest_seconds));
 	const text = `${counted(total, "task waits", "tasks wait")}, the oldest for ${duration(longest)}.`;
@@ -261,7 +267,9 @@ export function ofCode({ dead, latest, samples, killer }, { steps }) {
 	const why = latest ? ` Latest: ${brief(latest.type, 30)}: ${reason(latest)}` : "";
 	return warn(
 		`${counted(recent, "attempt has", "attempts have")} failed in the last ten minutes.${why}`,
-		latest?.status === "retrying" ? { path: ["tasks"], query: { status: "retrying" } } : { path },
+		latest && !isDeadLetter(latest)
+			? { path: ["tasks"], query: { status: latest.status } }
+			: { path },
 	);
 }
 
@@ -275,6 +283,8 @@ function ofKiller({ id, type, status, deliveries }) {
 	);
 }
 
+const isDeadLetter = ({ status, parent }) => status !== "retrying" && !parent;
+
 const reason = ({ error }) => brief(error || "no reason given", 90);
 
 /** Return a verdict if tasks of this type fail every time, otherwise null. */
@@ -286,7 +296,7 @@ function ofType({ latest, tasks }) {
 	if (!isBroken || !isRecent(latest)) return null;
 	return bad(
 		`${brief(type, 40)} fails every time, ${number(failed.length)} tasks in a row: ${reason(latest)}`,
-		status === "retrying"
+		!isDeadLetter(latest)
 			? { path: ["tasks"], query: { status, type } }
 			: { path: ["failures"], query: { type } },
 	);

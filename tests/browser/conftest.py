@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, sync_playwright
+from playwright.sync_api import Browser, Page, sync_playwright
 
 from tests.browser.patience import PATIENCE_MS
+from tests.browser.visits import OpenTab, Visit
 
 
 @pytest.fixture(scope="module")
@@ -24,3 +26,17 @@ def browser() -> Iterator[Browser]:
         )
         yield browser
         browser.close()
+
+
+@pytest.fixture
+def visit(browser: Browser) -> Iterator[OpenTab]:
+    """Open a tab and close it after the test, because an open page keeps sending requests."""
+    tabs: list[Page] = []
+
+    def open_(url: str, **options: Any) -> Visit:
+        tabs.append(browser.new_page(**options))
+        return Visit(tabs[-1], url)
+
+    yield open_
+    for tab in tabs:
+        tab.close()

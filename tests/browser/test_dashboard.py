@@ -5,14 +5,14 @@ from __future__ import annotations
 import itertools
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 import aiohttp
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import expect
 
 from quorate import Retry
 from quorate.chaos.report import page as page_of
@@ -22,7 +22,7 @@ from quorate.gateway.client.submissions import Submission
 from quorate.node import Context, task
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
 from quorate.node.testing.cluster import MemoryCluster
-from tests.browser.patience import PATIENCE_MS
+from tests.browser.visits import HOSTILE, OpenTab, take_picture
 from tests.chaos.sample_records import hostile_record
 from tests.ports import next_base
 
@@ -37,45 +37,6 @@ PAGES = (
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (360, 1280, 2560)
 LOOKS_IN_THE_GATE = (("light", 360), ("dark", 1280))
-HOSTILE = "<img src=x onerror=\"document.title='hit'\">'\"</script><b>{{7*7}}</b>\u202e"
-
-expect.set_options(timeout=PATIENCE_MS)
-
-
-class Visit:
-    """A browser tab, and the errors that occurred in it."""
-
-    def __init__(self, tab: Page, url: str) -> None:
-        self.url = url
-        self.tab = tab
-        self.tab.set_default_timeout(PATIENCE_MS)
-        self.errors: list[str] = []
-        self.tab.on("console", lambda message: self.errors.append(message.text))
-        self.tab.on("pageerror", lambda error: self.errors.append(str(error)))
-
-    def open(self, page: str) -> Page:
-        """Open a page of the dashboard, and wait for its content."""
-        self.tab.goto(f"{self.url}/#/{page}")
-        expect(self.tab.locator(".loading")).to_have_count(0)
-        expect(self.tab.locator("#main > *").first).to_be_visible()
-        return self.tab
-
-
-OpenTab = Callable[..., Visit]
-
-
-@pytest.fixture
-def visit(browser: Browser) -> Iterator[OpenTab]:
-    """Open a tab and close it after the test, because an open page keeps sending requests."""
-    tabs: list[Page] = []
-
-    def open_(url: str, **options: Any) -> Visit:
-        tabs.append(browser.new_page(**options))
-        return Visit(tabs[-1], url)
-
-    yield open_
-    for tab in tabs:
-        tab.close()
 
 
 @task("refuse")
@@ -185,7 +146,7 @@ def test_pages_fit_and_can_be_read(
 
     for page in (*PAGES, "queues/default", f"tasks/{failed}", "schedules/hostile", "log/3"):
         tab = opened.open(page)
-        _take_picture(
+        take_picture(
             tab, f"{page.replace(failed, 'one').replace('/', '-') or 'overview'}-{width}-{scheme}"
         )
         assert tab.evaluate("document.documentElement.scrollWidth") <= width, page
@@ -635,9 +596,3 @@ def test_a_report_is_listed_as_text_and_runs_no_script(visit: OpenTab, tmp_path:
     finally:
         portal.run(cluster.stop())
         portal.close(_nothing())
-
-
-def _take_picture(tab: Page, name: str) -> None:
-    folder = os.environ.get("QUORATE_TEST_SCREENSHOTS")
-    if folder:
-        tab.screenshot(path=Path(folder) / f"dashboard-{name}.png", timeout=PATIENCE_MS)

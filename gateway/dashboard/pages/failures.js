@@ -46,7 +46,7 @@ export const failures = {
 				empty(
 					"No task has failed for good",
 					p(
-						"A task is listed here when all its attempts have failed. ",
+						"A task is listed here when all its attempts have failed, unless it is a child of another task. ",
 						isFiltered && link(["failures"], "Show all failures"),
 					),
 					p(link(["tasks"], "Tasks that failed and will be tried again", { status: "retrying" })),

@@ -45,6 +45,10 @@ const TASKS = {
 	retrying: "failed on {worker} and will be retried",
 	snoozed: "{was} snoozed by {worker}",
 	progress: "made progress on {worker}",
+	blocked: "{was} suspended by {worker}",
+	restarted: "{was} restarted by {worker}",
+	scheduled: "finished waiting for dependencies",
+	step: "added or ended {steps}",
 	cancel_requested: "{was} asked to stop",
 	completed: "{was} completed by {worker}",
 	failed: "failed for good",
@@ -259,8 +263,10 @@ function changes({ events, term }, names, types) {
 		JSON.stringify([kind, id, node, error, !task && [queue, schedule]]);
 	return [...Map.groupBy(events, alike).values()].map((group) => {
 		const [{ kind, worker_id: id, node, queue, schedule, error, count }] = group;
+		const ids = [...new Set(group.map((event) => event.task_id))];
 		const values = {
-			was: group.length > 1 ? "were" : "was",
+			steps: listed([...new Set(group.map(({ step }) => brief(step, 40)))]),
+			was: ids.length > 1 ? "were" : "was",
 			worker: id && worker(id, names),
 			queue: queue && link(["queues", queue], queue),
 			schedule: schedule && link(["schedules", schedule], schedule),
@@ -268,12 +274,12 @@ function changes({ events, term }, names, types) {
 			term,
 			error, // In events about a limit, this field has the limit's name.
 		};
-		const links = group.slice(0, IDS + 1).map((event) => taskLink(event.task_id, types));
+		const links = ids.slice(0, IDS + 1).map((each) => taskLink(each, types));
 		return h(
 			"span",
 			{ class: `what ${kind}` },
 			kind === "more" && `${counted(count, "more change")}`,
-			TASKS[kind] && [listed(links, group.length - links.length), " "],
+			TASKS[kind] && [listed(links, ids.length - links.length), " "],
 			filled(
 				TASKS[kind] ??
 					OTHERS[kind] ??

@@ -130,6 +130,7 @@ function waited(name, { queues, marks }) {
 }
 
 function why(one, waiting, serving) {
+	if (!waiting && one.depth.blocked && !one.paused) return "No task waits for a worker.";
 	if (!waiting)
 		return one.paused ? "It is paused, and no task waits in it." : "No task waits in it.";
 	const oldest = `the oldest for ${duration(one.oldest_seconds)}`;

@@ -31,6 +31,7 @@ const COLUMNS = {
 	Running: "n wide",
 	Retrying: "n wider",
 	Scheduled: "n wider",
+	Blocked: "n wide",
 	Failed: "n",
 	Completed: "n wide",
 	"": "actions wide",
@@ -85,7 +86,7 @@ export function readHistory(before) {
 }
 
 function cells(queue, workers, waiting) {
-	const { name, depth, paused, oldest_seconds: oldest } = queue;
+	const { name, depth, paused, oldest_seconds: oldest, dead_letters: dead = depth.failed } = queue;
 	const tasks = (count, state) =>
 		count ? link(["tasks"], number(count), { queue: name, status: state }) : h("span.none", "0");
 	return [
@@ -103,8 +104,9 @@ function cells(queue, workers, waiting) {
 		tasks(depth.processing, "processing"),
 		tasks(depth.retrying, "retrying"),
 		tasks(depth.scheduled, "scheduled"),
-		depth.failed
-			? h("a.bad", { href: to(["failures"], { queue: name }) }, `✕ ${number(depth.failed)}`)
+		tasks(depth.blocked, "blocked"),
+		dead
+			? h("a.bad", { href: to(["failures"], { queue: name }) }, `✕ ${number(dead)}`)
 			: h("span.none", "0"),
 		tasks(depth.completed, "completed"),
 		buttons(queue),
@@ -113,7 +115,7 @@ function cells(queue, workers, waiting) {
 
 /** The buttons that pause, resume and empty a queue. */
 export function buttons({ name, depth, paused }) {
-	const isEmpty = !depth.pending && !depth.scheduled && !depth.retrying;
+	const isEmpty = !waitingIn(depth);
 	return [
 		paused
 			? rowButton("Resume", name, () => resume(name))
@@ -121,6 +123,8 @@ export function buttons({ name, depth, paused }) {
 		rowButton("Purge", name, () => purge(name, depth), { disabled: isEmpty }),
 	];
 }
+
+const waitingIn = (depth) => depth.pending + depth.scheduled + depth.retrying + depth.blocked;
 
 const rate = (value) => (value ? compact(value) : h("span.none", value === 0 ? "0" : "–"));
 
@@ -141,12 +145,12 @@ const pause = (name, depth) =>
 	});
 
 function purge(name, depth) {
-	const count = depth.pending + depth.scheduled + depth.retrying;
+	const what = `${depth.blocked ? "up to " : ""}${counted(waitingIn(depth), "task")}`;
 	return ask({
-		question: `Remove ${counted(count, "task")} from ${name}?`,
+		question: `Remove ${what} from ${name}?`,
 		detail:
-			"All tasks that wait, are scheduled or will be retried are deleted. This cannot be undone. Running tasks go on.",
-		verb: `Remove ${counted(count, "task")}`,
+			"All tasks that wait, are scheduled or will be retried are deleted. This cannot be undone. Running tasks go on, and so do workflows that have begun.",
+		verb: `Remove ${what}`,
 		isDangerous: true,
 		run: async () =>
 			follow((await change("DELETE", path(name, "tasks"))).operation, `removed from ${name}`),

@@ -3,10 +3,9 @@
 import { part, read } from "../api.js";
 import { h } from "../dom.js";
 import { brief, counted, moment, number, since } from "../format.js";
-import { block, fact, link, ownersFact, pausedTag, titled } from "../parts.js";
+import { block, fact, link, OPEN, ownersFact, pausedTag, titled } from "../parts.js";
 import { given } from "../route.js";
 import { buttons, lastTask, when } from "./schedules.js";
-import { OPEN } from "./task.js";
 
 const LATE_SECONDS = 10;
 

@@ -1,23 +1,14 @@
-// One task: why it does not run, its data, its result, and every attempt.
+// One task: why it does not run, its data, its result, its steps, and every attempt.
 
-import { change, get, part, read } from "../api.js";
-import { act, agreed } from "../ask.js";
+import { get, part, read } from "../api.js";
 import { h } from "../dom.js";
-import { counted, duration, since, time } from "../format.js";
-import {
-	actionButton,
-	block,
-	fact,
-	link,
-	p,
-	startWorker,
-	status,
-	table,
-	titled,
-} from "../parts.js";
+import { counted, duration, shortId, since, time } from "../format.js";
+import { block, exception, fact, link, p, startWorker, status, table, titled } from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
+import { loadAncestors, loadSteps, stepsPart } from "./steps.js";
+import { actions, canRetry, retryFrom } from "./task_actions.js";
 import { took } from "./tasks.js";
 
 const COLUMNS = {
@@ -27,8 +18,6 @@ const COLUMNS = {
 	Attempt: "n wide",
 	"Log entry": "n wider",
 };
-const CAN_RETRY = ["failed", "cancelled", "expired"];
-export const OPEN = ["scheduled", "blocked", "pending", "processing", "retrying"];
 const WORDS = {
 	ready: "due, waits for a worker",
 	leased: "given to",
@@ -37,6 +26,9 @@ const WORDS = {
 	snoozed: "snoozed, will run again",
 	progress: "reported progress",
 	cancel_requested: "cancellation requested",
+	blocked: "suspended, waits for steps",
+	restarted: "restarted without its steps",
+	scheduled: "waits only for its delay",
 	failed: "failed for good",
 };
 
@@ -59,24 +51,19 @@ export const task = {
 			output,
 			logs,
 			queue: one.status === "pending" ? await read(`queues/${part(one.queue)}`) : null,
+			tree: await loadSteps(one, before?.tree),
+			ancestors: before?.ancestors ?? (await loadAncestors(one)),
 			path: before?.path ?? askPath(id),
 			workers: await named(ids, before?.workers),
 		};
 	},
 
-	view({ one, events, output, logs, queue, path, workers }) {
+	view({ one, events, output, logs, queue, tree, ancestors, path, workers }, _route, draw) {
 		const latest = one.exceptions.find((each) => each.lease_token === one.lease_token);
 		return [
 			h("p.crumbs", link(["tasks"], "Tasks"), " / ", link(["tasks"], one.type, { type: one.type })),
-			titled(
-				[one.type, status(one.status)],
-				CAN_RETRY.includes(one.status) &&
-					actionButton("Retry", () => retry(one), { class: "main" }),
-				OPEN.includes(one.status) &&
-					!one.cancel_requested &&
-					actionButton("Cancel", () => cancel(one)),
-			),
-			h("p.why", why(one, queue, workers)),
+			titled([one.type, status(one.status)], actions(one)),
+			h("p.why", isUndoing(one) && "It is being cancelled. ", why(one, queue, workers)),
 			one.waiting_for === "worker" && h("div.remedy", startWorker(one.queue, one.requires)),
 			one.status === "processing" && progress(one.last_progress),
 			h(
@@ -84,7 +71,22 @@ export const task = {
 				fact("Id", h("code", one.id)),
 				fact("Queue", link(["tasks"], one.queue, { queue: one.queue })),
 				one.schedule && fact("Schedule", link(["schedules", one.schedule], one.schedule)),
-				one.origin && fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
+				ancestors.length > 0 &&
+					fact(
+						"Child of",
+						ancestors.map(({ id, type }, at) => [
+							at > 0 && " › ",
+							link(["tasks", id], type ?? shortId(id)),
+						]),
+					),
+				one.notify?.on.length > 0 &&
+					fact(
+						"Notifies",
+						link(["tasks"], one.notify.type, { type: one.notify.type, origin: one.id }),
+					),
+				one.origin &&
+					one.origin !== one.parent &&
+					fact("Origin", link(["tasks", one.origin], `Task …${one.origin.slice(-6)}`)),
 				one.deliveries > 0 &&
 					fact("Origin of", link(["tasks"], "Tasks that it submitted", { origin: one.id })),
 				one.tenant && fact("Tenant", link(["tasks"], one.tenant, { tenant: one.tenant })),
@@ -94,7 +96,7 @@ export const task = {
 				),
 				fact("Priority", one.priority),
 				fact("Submitted", time(one.created_at)),
-				fact("Took", took(one)),
+				fact(one.step_counts ? "Last run took" : "Took", took(one)),
 				fact("Failed attempts", `${one.attempts} of ${one.max_attempts}`),
 				one.worker_id && fact("Worker", workerLink(one.worker_id, workers)),
 				one.code_version && fact("Version", one.code_version),
@@ -106,6 +108,7 @@ export const task = {
 			),
 			one.error && block(one.status === "failed" ? "Error" : "Last error", one.error, "error"),
 			one.error && latest && exception(latest, { open: true }),
+			stepsPart(tree, { draw, retryFrom: canRetry(one) && ((name) => retryFrom(one, name)) }),
 			h(
 				"div.columns",
 				block("Data", one.data),
@@ -140,19 +143,6 @@ const workerLink = (id, workers) =>
 		nameOf(id, workers),
 	);
 
-/** What the worker of a failed attempt reported. */
-function exception({ attempt, type, traceback, attributes }, options = {}) {
-	const told = Object.entries(attributes).map(([name, value]) => fact(name, JSON.stringify(value)));
-	if (!told.length && !traceback) return null;
-	return h(
-		"details",
-		{ key: `attempt${attempt}`, class: "exception", ...options },
-		h("summary", `Attempt ${attempt}: ${type ?? "exception"}`),
-		told.length > 0 && h("dl.facts", told),
-		traceback && h("pre", { tabindex: "0" }, traceback),
-	);
-}
-
 /** Ask which nodes handled the submission. The page does not wait for the answer. */
 function askPath(id) {
 	const path = {};
@@ -186,6 +176,8 @@ function progress(told) {
 	);
 }
 
+const isUndoing = (one) => one.cancel_requested && one.step_counts && !one.finished_at;
+
 /** Why the task has its status, in a sentence. */
 function why(one, queue, workers) {
 	const on = one.worker_id ? ` on ${nameOf(one.worker_id, workers)}` : "";
@@ -201,6 +193,8 @@ function why(one, queue, workers) {
 					others > 0 &&
 					`${counted(others, "other task waits", "other tasks wait")} in its queue.`,
 			];
+		case "blocked":
+			return `T${one.waiting_detail.slice(1)}.`;
 		case "scheduled":
 			return ["It is not due yet. It runs at ", tried(one.run_at)];
 		case "retrying":
@@ -208,12 +202,18 @@ function why(one, queue, workers) {
 				return [`It waits, because ${one.waiting_detail}. It runs at `, tried(one.retry_at)];
 			return ["The last attempt failed. The next one is at ", tried(one.retry_at)];
 		case "processing":
-			return one.cancel_requested
+			return one.cancel_requested && !one.step_counts
 				? `It was cancelled, and its worker was asked to stop it.`
 				: `It has run${on} for ${duration(since(one.started_at))}.`;
 		case "completed":
 			return `It completed${on}.`;
 		case "failed":
+			if (one.parent)
+				return [
+					"It failed. ",
+					link(["tasks", one.parent], "Its parent"),
+					" handles the failure, or can be retried.",
+				];
 			return hasLostWorkers(one)
 				? "It failed, because it seems to kill its workers. Look for a crash or a lack of memory in its handler before you retry it."
 				: "It failed, and is not retried unless you ask for it.";
@@ -272,27 +272,4 @@ function what(event, workers, version, reported) {
 		error && h("span.error", error),
 		error && reported && exception(reported),
 	];
-}
-
-const path = (one) => `tasks/${part(one.id)}`;
-
-const retry = (one) =>
-	act(() => change("POST", `${path(one)}/retry`), "The task was put back into its queue.", {
-		label: "Cancel it",
-		run: () => stop(one),
-	});
-
-const stop = (one) =>
-	act(() => change("DELETE", path(one)), "The task is cancelled.", {
-		label: "Retry it",
-		run: () => retry(one),
-	});
-
-async function cancel(one) {
-	const detail =
-		one.status === "processing"
-			? "Its worker is asked to stop it. What it has done so far stays done."
-			: "It will not run unless you retry it.";
-	if (await agreed({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
-		await stop(one);
 }

@@ -80,7 +80,7 @@ export const tasks = {
 
 const isSearch = (query) =>
 	Object.keys(query).some((name) =>
-		/^((text|error|origin)$|meta\.|created_|finished_|code_)/.test(name),
+		/^((text|error|origin|parent|signal)$|meta\.|created_|finished_|code_)/.test(name),
 	);
 
 const filters = ({ cursor, ...query }) => query;
@@ -141,7 +141,7 @@ function form(query) {
 		if (value.length) set(`meta.${name.trim()}`, value.join("=").trim());
 	};
 	const tags = Object.keys(wanted).filter((name) =>
-		/^(worker|schedule|tenant|key|origin|error|meta\..*)$/.test(name),
+		/^(worker|schedule|tenant|key|origin|parent|error|meta\..*)$/.test(name),
 	);
 	return h(
 		"form.filters",
@@ -165,7 +165,7 @@ function form(query) {
 		field("text", "Text"),
 		h(
 			"details",
-			{ open: Object.keys(wanted).some((name) => /^(created|finished|code)_/.test(name)) },
+			{ open: Object.keys(wanted).some((name) => /^(created_|finished_|code_|signal)/.test(name)) },
 			h("summary", "More"),
 			h(
 				"div",
@@ -183,6 +183,7 @@ function form(query) {
 			h(
 				"div",
 				field("code_version", "Version of the code"),
+				field("signal", "Waits for the signal"),
 				field("", "Meta", { placeholder: "name=value", onchange: addMeta }),
 			),
 		),
@@ -222,8 +223,12 @@ function nothing(isFiltered, next) {
 function cells(task) {
 	return [
 		status(task.status),
-		rowLink(["tasks", task.id], task.type),
-		task.error ? h("span.error", brief(task.error, 120)) : h("code.data", brief(task.data, 120)),
+		[task.parent && h("span.tag", "child"), rowLink(["tasks", task.id], task.type)],
+		task.status === "blocked"
+			? h("span.data", brief(task.waiting_detail, 120))
+			: task.error
+				? h("span.error", brief(task.error, 120))
+				: h("code.data", brief(task.data, 120)),
 		link(["tasks"], task.queue, { queue: task.queue }),
 		task.deliveries > 1 ? number(task.deliveries) : h("span.none", task.deliveries),
 		took(task),

@@ -1,0 +1,105 @@
+// The buttons of a task's page: retry, signal and cancel.
+
+import { change, part } from "../api.js";
+import { act, agreed, ask } from "../ask.js";
+import { actionButton, OPEN } from "../parts.js";
+
+/** Only its parent can run a child again. */
+export const canRetry = (one) =>
+	["failed", "cancelled", "expired"].includes(one.status) && !one.parent;
+
+export function actions(one) {
+	if (canRetry(one)) return actionButton("Retry", () => retry(one), { class: "main" });
+	return (
+		OPEN.includes(one.status) && [
+			one.step_counts &&
+				actionButton("Signal", () => signal(one), {
+					role: "submit",
+					class: awaited(one) && "main",
+				}),
+			!one.cancel_requested && actionButton("Cancel", () => cancel(one)),
+			(one.cancel_requested || isWorkflow(one)) &&
+				actionButton("Cancel by force", () => force(one)),
+		]
+	);
+}
+
+export const retryFrom = (one, from) =>
+	ask({
+		question: `Retry from ${from}?`,
+		detail:
+			"This step and all later ones run again, even those that have completed. Signals are kept.",
+		isDangerous: true,
+		run: () => change("POST", `${path(one)}/retry`, { from }),
+		done: RETRIED,
+	});
+
+const RETRIED = "The task was put back into its queue.";
+
+const path = (one) => `tasks/${part(one.id)}`;
+
+/** A task that has never run may have steps too: its dependencies, and early signals. */
+const isWorkflow = (one) => one.deliveries > 0 && Boolean(one.step_counts);
+
+const awaited = (one) =>
+	one.blocked_on.map((name) => /^signal:([^#]+)/.exec(name)?.[1]).find(Boolean);
+
+/** Cancelling a workflow runs its compensation, so a retry and a cancellation are no opposites. */
+const undo = (one, label, run) => !isWorkflow(one) && !one.parent && { label, run: () => run(one) };
+
+const retry = (one) =>
+	act(() => change("POST", `${path(one)}/retry`), RETRIED, undo(one, "Cancel it", stop));
+
+const stop = (one) =>
+	act(
+		() => change("DELETE", path(one)),
+		isWorkflow(one) ? "The task is being cancelled." : "The task is cancelled.",
+		undo(one, "Retry it", retry),
+	);
+
+function effectOfCancel(one) {
+	if (isWorkflow(one))
+		return "Its sleeps and children are cancelled. Then its handler may undo what it has done.";
+	if (one.status === "processing")
+		return "Its worker is asked to stop it. What it has done so far stays done.";
+	return `It will not run unless you retry ${one.parent ? "its parent" : "it"}.`;
+}
+
+async function cancel(one) {
+	const detail = effectOfCancel(one);
+	if (await agreed({ question: "Cancel this task?", detail, verb: "Cancel the task" }))
+		await stop(one);
+}
+
+const force = (one) =>
+	ask({
+		question: "Cancel this task by force?",
+		detail: "It ends at once, with all its descendants. No handler undoes what was done so far.",
+		verb: "Cancel by force",
+		isDangerous: true,
+		run: () => change("DELETE", `${path(one)}?force=true`),
+		done: "The task is cancelled.",
+	});
+
+const signal = (one) =>
+	ask({
+		question: "Send a signal",
+		detail: "The task keeps the signal until its handler asks for it.",
+		fields: [
+			["name", "Name", "approved", true, awaited(one)],
+			["data", "Data, as JSON", "null", false, null, mistakeInJson],
+		],
+		// The data is sent as it was typed, because parsing would round large numbers.
+		run: ({ name, data }) =>
+			change("POST", `${path(one)}/signals/${part(name)}`, `{"data": ${data || null}}`),
+		done: "The signal was sent.",
+	});
+
+function mistakeInJson(text) {
+	try {
+		JSON.parse(text || null);
+		return "";
+	} catch {
+		return 'Write JSON, such as true, 42 or "text" with its quotes.';
+	}
+}

@@ -1,0 +1,132 @@
+"""Workflows in the dashboard, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
+
+import itertools
+import os
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect
+
+from quorate import BlockingClient
+from tests.browser.visits import HOSTILE, take_picture
+from tests.runs_by_hand import child, run_next
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
+)
+
+
+@pytest.fixture
+def client(quorate_cluster):
+    with BlockingClient(quorate_cluster.url) as client:
+        yield client
+
+
+@pytest.fixture
+def order(client, quorate_cluster):
+    """The id of a task with steps of every kind. It waits for a signal."""
+    task_id = client.submit("order", depends_on=[client.submit("quote")], notify="alert").id
+    quorate_cluster.advance(60)
+    run_next(client, "quote")
+    labels = [child(f"label#{number}", "label") for number in (1, 2, 3)]
+    raised = {"type": HOSTILE, "traceback": HOSTILE, "attributes": {HOSTILE: HOSTILE}}
+    run_next(
+        client,
+        "order",
+        {"name": "reserve#1", "result": {"shelf": HOSTILE}},
+        {"name": f"{HOSTILE}{'w' * 80}#1", "error": HOSTILE, "exception": raised},
+        *labels,
+        {"name": "timeout:ok?/#1", "sleep": 86_400},
+        until=["signal:ok?/#1"],
+    )
+    quorate_cluster.advance(120)
+    run_next(client, "label", error="out of paper")
+    run_next(client, "label", child("print#1", "print"), until=["print#1"])
+    client.signal(task_id, "note", HOSTILE)
+    quorate_cluster.advance(60)
+    return task_id
+
+
+def step(tab, name):
+    return tab.locator(".steps .toggle", has_text=name).first
+
+
+@pytest.mark.parametrize(
+    ("scheme", "width"),
+    [
+        pytest.param(*look, marks=() if look == ("dark", 360) else pytest.mark.integration)
+        for look in itertools.product(("light", "dark"), (360, 1280))
+    ],
+)
+def test_open_steps_fit_and_stay_text(visit, quorate_cluster, order, scheme, width):
+    size = {"width": width, "height": 900}
+    opened = visit(quorate_cluster.url, viewport=size, color_scheme=scheme)
+    tab = opened.open(f"tasks/{order}")
+
+    for name in ("<img", "label", "label#2"):
+        step(tab, name).click()
+
+    expect(step(tab, "print#1")).to_be_visible()
+    take_picture(tab, f"steps-{width}-{scheme}")
+    assert tab.evaluate("document.documentElement.scrollWidth") <= width
+    assert tab.locator(".steps").bounding_box()["width"] < width
+    assert tab.locator("#main img, #main script").count() == 0
+    assert [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]] == []
+    assert opened.errors == []
+
+
+def test_the_keyboard_signals_cancels_and_retries(visit, quorate_cluster, client, order):
+    opened = visit(quorate_cluster.url)
+    tab = opened.open(f"tasks/{order}")
+    expect(tab.locator(".why")).to_have_text("The task waits for the signal 'ok?/'.")
+
+    def press(*keys):
+        for key in keys:
+            tab.keyboard.press(key)
+
+    tab.get_by_role("button", name="Signal", exact=True).press("Enter")
+    press("Tab", "y", "Enter", "Backspace")  # The dialog stays open, because y is not JSON.
+    tab.keyboard.insert_text("9007199254740993")
+    press("Enter")
+    expect(step(tab, "signal:ok?/#1")).to_be_visible()
+    assert client.steps(order)[-1]["result"] == 9007199254740993
+
+    tab.get_by_role("button", name="Cancel by force").press("Enter")
+    press("Tab", "Enter")
+    expect(tab.get_by_role("heading", level=1)).to_contain_text("cancelled")
+
+    press("j", "j", "Enter")
+    tab.get_by_role("button", name="Retry from this step reserve#1").press("Enter")
+    press("Tab", "Enter")
+    expect(tab.locator(".steps .toggle")).to_have_count(3)  # The dependency and the signals.
+    assert opened.errors == []
+
+
+def test_a_failed_child_leads_to_its_parent_and_is_no_dead_letter(visit, quorate_cluster, order):
+    opened = visit(quorate_cluster.url)
+    tab = opened.open("queues")
+    expect(tab.locator("a[href$='status=blocked']")).to_have_text("2")
+    expect(tab.locator("#main a[href*=failures]")).to_have_count(0)
+
+    opened.open(f"tasks/{order}").get_by_role("link", name="List the children").click()
+    expect(tab.locator(".tasks tbody tr")).to_have_count(3)
+    tab.get_by_role("row", name="out of paper").get_by_role("link", name="label").click()
+
+    expect(tab.get_by_role("link", name="Its parent")).to_have_attribute("href", f"#/tasks/{order}")
+    expect(tab.get_by_role("button", name="Retry")).to_have_count(0)
+
+
+def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cluster, client):
+    client.submit("album")
+    steps = [child(f"resize#{n}", "broken" if n == 700 else "resize") for n in range(1, 1_002)]
+    album = run_next(client, "album", *steps, until=["resize#1"])
+    tab = visit(quorate_cluster.url).open(f"tasks/{album}")
+
+    run_next(client, "broken", error="not a picture")
+
+    expect(tab.locator(".steps tbody tr")).to_contain_text("1 failed, 1,000 open")
+    step(tab, "resize").click()
+    expect(step(tab, "resize#700")).to_be_visible()
+    take_picture(tab, "steps-of-a-thousand")
+    tab.get_by_role("button", name="Show more").click()
+    expect(tab.locator(".steps .toggle")).to_have_count(101)
