@@ -34,7 +34,9 @@ if TYPE_CHECKING:
         QueueFull,
         RequestRefused,
         Restarted,
+        StepsFull,
         TaskCancelled,
+        TaskEnded,
         TaskExpired,
         TaskFailed,
         TaskUnknown,
@@ -47,7 +49,10 @@ if TYPE_CHECKING:
     from quorate.node.worker.resources import resource as resource
     from quorate.node.worker.retry import Retry
     from quorate.node.worker.schedules import schedule
+    from quorate.node.worker.steps.errors import StepFailed
+    from quorate.node.worker.steps.step import Step
     from quorate.node.worker.tasks import Handler, task
+    from quorate.node.worker.webhooks import webhook
     from quorate.node.worker.worker import TaskWorker as Worker
     from quorate.node.worker.worker import WorkerSettings
 
@@ -77,8 +82,12 @@ __all__ = [
     "ResourceFailed",
     "Restarted",
     "Retry",
+    "Step",
+    "StepFailed",
+    "StepsFull",
     "Submission",
     "TaskCancelled",
+    "TaskEnded",
     "TaskExpired",
     "TaskFailed",
     "TaskUnknown",
@@ -87,6 +96,7 @@ __all__ = [
     "configure",
     "schedule",
     "task",
+    "webhook",
 ]
 
 _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
@@ -98,8 +108,11 @@ _HOMES = {
     "Resource": "quorate.node.worker.resources",
     "ResourceFailed": "quorate.cluster.errors",
     "Retry": "quorate.node.worker.retry",
+    "Step": "quorate.node.worker.steps.step",
+    "StepFailed": "quorate.node.worker.steps.errors",
     "middleware": "quorate.node.worker.middleware",
     "resource": "quorate.node.worker.resources",
+    "webhook": "quorate.node.worker.webhooks",
 }
 
 _compiled.prefer()

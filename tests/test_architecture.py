@@ -68,6 +68,7 @@ SEAMS_OF_TIME = {
     "gateway/client/threads.py": "timers must run in tests that freeze the time",
     "gateway/schema/timestamps.py": "formats and parses timestamps; reads no clock",
     "node/local/demo.py": "prints how many seconds each step took",
+    "node/worker/steps/workflow.py": "a sleep may end at a date; reads no clock",
     "node/worker/retry.py": "turns the time that a handler has chosen into a delay",
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "node/logs.py": "log lines say when",

@@ -96,11 +96,13 @@ class MemoryCluster:
         resources: Resources = (),
         middleware: Iterable[RunMiddleware] | None = None,
         processes: bool = True,
+        replay: bool = False,
     ) -> None:
         """Start a worker for these handlers, and for those of these modules.
 
         It serves the default queue and the handlers' queues. Without a *name*, workers are called
         `worker1`, `worker2` and so on. Without *processes*, all plain handlers run on threads.
+        With *replay*, a handler starts again after each step, and must reach its saved steps.
 
         The worker has the resources and the middleware of the handlers' modules. *resources* lists
         further ones, or maps resources to their replacements. *middleware* replaces the modules'.
@@ -115,6 +117,7 @@ class MemoryCluster:
             slots=slots,
             tags=tags,
             drain_seconds=DRAIN_SECONDS,
+            replay=replay,
         )
         modules = [each for each in served if isinstance(each, ModuleType)]
         named = [each for each in served if not isinstance(each, ModuleType)]
@@ -163,7 +166,7 @@ class MemoryCluster:
             raise failure
 
     def advance(self, seconds: Duration) -> None:
-        """Let time pass for the cluster, so that delays, retries, schedules and rates become due.
+        """Let time pass for the cluster, so that delays, sleeps, retries and schedules become due.
 
         The clock stops at each deadline until the served handlers have run what is due. It does not
         wait for a run that takes more than five seconds. No lease expires, and no run times out.

@@ -87,7 +87,9 @@ class History:
                 self._tasks.append(task)
             elif event.kind == "leased":
                 self.runs[task.id] += 1
-            elif event.kind == "failed":
+            elif event.kind == "step":
+                del self.runs[task.id]  # It has come further.
+            elif event.kind == "failed" and not task.spec.plain.is_child:
                 self._unreported[task.id] = task
             elif event.status == RETRYING:
                 self._retried[task.id] = task

@@ -14,13 +14,21 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from types import CoroutineType
-from typing import Any
+from typing import Any, cast
 
-from quorate.node.worker.context import Cancellation
-from quorate.node.worker.outcomes import Completed, HandlerCancelledError, UnreportableError, exited
+from quorate.node.worker.context import Context
+from quorate.node.worker.outcomes import (
+    Completed,
+    HandlerCancelledError,
+    Suspended,
+    UnreportableError,
+    exited,
+)
+from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.tasks import kept_with_size
 
 Enter = Callable[[], AbstractContextManager[Any, None]]  # Enters the middleware of a run.
+Returned = Completed | Suspended
 
 _NOT_STOPPED = "the handler raised CancelledError, although its run was not stopped"
 
@@ -35,9 +43,9 @@ class Unfinished:
     work: Coroutine[Any, Any, Any]
     middleware: ExitStack[Any]
 
-    async def finish(self, cancellation: Cancellation) -> Completed:
+    async def finish(self, context: Context) -> Returned:
         """Run the coroutine, and exit the middleware."""
-        return await on_loop(lambda: self.middleware, lambda: self.work, cancellation)
+        return await on_loop(lambda: self.middleware, lambda: self.work, context)
 
     def close(self) -> None:
         """End a run that was stopped. If `finish` has run, this does nothing."""
@@ -46,22 +54,31 @@ class Unfinished:
             raise asyncio.CancelledError
 
 
-async def on_loop(
-    enter: Enter, call: Callable[[], Awaitable[Any]], cancellation: Cancellation
-) -> Completed:
+async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Context) -> Returned:
     """Await the handler that *call* starts."""
     try:
         with enter():
             try:
-                # Create the coroutine only here. If it were created earlier and the run were
-                # stopped before it began, the coroutine would never be awaited.
-                result = await call()
-                while isinstance(result, CoroutineType):
-                    result = await result
+                result, raised = None, None
+                try:
+                    # Create the coroutine only here. If it were created earlier and the run were
+                    # stopped before it began, the coroutine would never be awaited.
+                    result = await call()
+                    while isinstance(result, CoroutineType):
+                        result = await result
+                except BaseException as error:
+                    if context.workflow is None or isinstance(error, GeneratorExit):
+                        raise
+                    raised = error
+                if context.workflow is not None:
+                    workflow = cast("LeasedWorkflow", context.workflow)
+                    if (finishing := workflow.close()) is not None:
+                        await asyncio.wrap_future(finishing)
+                    result = workflow.outcome(result, raised)
             except (SystemExit, KeyboardInterrupt) as error:  # Both would stop the event loop.
                 raise exited(error) from error
             except asyncio.CancelledError as error:
-                if cancellation.reason is not None:
+                if context.cancelled.reason is not None:
                     raise
                 raise HandlerCancelledError(_NOT_STOPPED) from error
             return _completed(result)
@@ -71,12 +88,12 @@ async def on_loop(
 
 def on_thread(
     enter: Enter, call: Callable[[], Any], variables: contextvars.Context, *, name: str
-) -> asyncio.Future[Completed | Unfinished]:
+) -> asyncio.Future[Returned | Unfinished]:
     """Call the handler on a new daemon thread, which does not delay the worker's exit."""
     loop = asyncio.get_running_loop()
-    future: asyncio.Future[Completed | Unfinished] = loop.create_future()
+    future: asyncio.Future[Returned | Unfinished] = loop.create_future()
 
-    def finish(ended: Completed | Unfinished | BaseException) -> None:
+    def finish(ended: Returned | Unfinished | BaseException) -> None:
         if future.done():
             return
         if isinstance(ended, BaseException):
@@ -85,7 +102,7 @@ def on_thread(
             future.set_result(ended)
 
     def run() -> None:
-        ended: Completed | Unfinished | BaseException
+        ended: Returned | Unfinished | BaseException
         try:
             ended = variables.run(_blocking, enter, call)
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
@@ -97,7 +114,24 @@ def on_thread(
     return future
 
 
-def _blocking(enter: Enter, call: Callable[[], Any]) -> Completed | Unfinished:
+def with_steps(call: Callable[[], Any], context: Context) -> Any:
+    """Call a plain handler. If it has used steps, they decide what this returns or raises."""
+    result, raised = None, None
+    try:
+        result = call()
+    except BaseException as error:
+        if context.workflow is None:
+            raise
+        raised = error
+    if context.workflow is None or isinstance(result, CoroutineType):
+        return result
+    workflow = cast("LeasedWorkflow", context.workflow)
+    if (finishing := workflow.close()) is not None:
+        finishing.result()
+    return workflow.outcome(result, raised)
+
+
+def _blocking(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
     with ExitStack() as middleware:
         middleware.push(enter())
         try:
@@ -112,7 +146,9 @@ def _blocking(enter: Enter, call: Callable[[], Any]) -> Completed | Unfinished:
         return _completed(result)
 
 
-def _completed(result: Any) -> Completed:
+def _completed(result: Any) -> Returned:
+    if type(result) is Suspended:
+        return result
     try:
         return Completed(*kept_with_size(result))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.

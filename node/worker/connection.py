@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import zlib
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -20,10 +21,12 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire.frames import Pushed
 from quorate.node.logs import Rarely
-from quorate.node.worker.actions import Ask
+from quorate.node.worker.actions import Ask, Object
+from quorate.node.worker.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
 _NOT_SERIALIZABLE = 422
+_FAILED = 500
 _NO_ANSWER = 503
 
 log = logging.getLogger(__name__)
@@ -69,6 +72,7 @@ class WorkerConnection:
         self._credentials = credentials
         self._connection: Connection | None = None
         self._leaving = asyncio.Event()
+        self._usable = asyncio.Event()  # Set while there is a connection that is not being left.
         self._closing: set[asyncio.Task[None]] = set()
         self._rarely = Rarely(log)
 
@@ -100,11 +104,33 @@ class WorkerConnection:
         else:
             self._ask(connection, ask)
 
+    async def call(self, name: str, body: Object, extras: Object) -> tuple[int, Object]:
+        """Make a call that is safe to repeat, on one node after another until it is served."""
+        failures = 0
+        while True:
+            await self._usable.wait()
+            if (connection := self._connection) is None:
+                continue
+            try:
+                answer = await connection.call(name, body, timeout_seconds=math.inf, extras=extras)
+            except QuorateError:  # The connection has ended.
+                if connection is self._connection:
+                    self._usable.clear()
+                continue
+            except (TypeError, ValueError, OverflowError) as error:
+                return _NOT_SERIALIZABLE, {"detail": str(error)}
+            failures += answer.status == _FAILED
+            if answer.status < _FAILED or failures > FAILURES_MAX:
+                return answer.status, answer.value
+            if connection is self._connection:
+                self.leave(connection.url, answer.value.get("detail", "a call failed"))
+
     def leave(self, url: str, why: str) -> None:
         """Switch to another node if the current one is at *url*."""
         if self._connection is not None and self._connection.url == url:
             self._rarely.warn(f"switching from {without_password(url)} to another node", why)
             self._leaving.set()
+            self._usable.clear()
 
     async def _connect_once(self) -> None:
         """Connect to the next node and stay until either side ends the connection."""
@@ -117,11 +143,13 @@ class WorkerConnection:
             return
         self._leaving.clear()
         self._connection = connection
+        self._usable.set()
         try:
             self._listener.on_open(self.url)
             await self._stay(connection)
         finally:
             self._connection = None
+            self._usable.clear()
             self._listener.on_closed()
             # Close in the background: an unresponsive node must not delay the next connection.
             closing = asyncio.create_task(connection.close())

@@ -1,4 +1,4 @@
-"""The context of a handler: the task, whether to stop, and how to report progress.
+"""The context of a handler: the task, whether to stop, its progress and its steps.
 
 It does no I/O: progress, checkpoints and output are passed to callbacks.
 """
@@ -6,19 +6,29 @@ It does no I/O: progress, checkpoints and output are passed to callbacks.
 from __future__ import annotations
 
 import asyncio
+import builtins
+import importlib
 import logging
 import threading
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
-from typing import Any, Literal, TypeVar
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from quorate.gateway.client.current_run import log_fields
 from quorate.node.worker.resources import Resource
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from quorate.gateway.client.submissions import Submission, Submittable
+    from quorate.node.worker.steps.step import Step
+    from quorate.node.worker.steps.workflow import Workflow
 
-StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown"]
+T = TypeVar("T")
+P = ParamSpec("P")
+
+# The last two end a run with steps: it waits or restarts, or one of its steps fails the attempt.
+StopReason = Literal["cancelled", "timeout", "lease lost", "shutdown", "suspended", "failed"]
+SleepTime = float | timedelta | datetime
 
 _MEMBERS = {"progress", "checkpoint"}
 
@@ -83,7 +93,15 @@ def ignore(_value: Any) -> None:
     """Do nothing. This is the default callback, for a context that a test creates."""
 
 
+class WorkflowSource(Protocol):
+    """The run that a context belongs to."""
+
+    def open_workflow(self, context: Context) -> Workflow:
+        """Create the steps of the run, which has just used its first one."""
+
+
 _EVENT_LOCK = threading.Lock()
+_WORKFLOW_LOCK = threading.Lock()
 
 
 class Cancellation:
@@ -103,6 +121,10 @@ class Cancellation:
         self.reason = reason
         if self._event is not None:
             self._event.set()
+
+    def clear(self) -> None:
+        """Let the handler go on, so that it can undo its steps."""
+        self.reason, self.was_noticed, self._event = None, False, None
 
     def is_set(self) -> bool:
         """Whether the handler was asked to stop."""
@@ -124,7 +146,7 @@ class Cancellation:
 class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
 
-    All methods can be called from any thread, and only `emit` may wait for the cluster.
+    All methods can be called from any thread, and only `emit` and steps may wait for the cluster.
     """
 
     # A worker sets each field itself, without the constructor: see `_context_of` in `executor.py`.
@@ -150,6 +172,10 @@ class Context:
     on_progress: Callable[[Any], None] = ignore
     on_checkpoint: Callable[[Any], None] = ignore
     on_emit: Callable[[Any], None] = ignore
+    # For a test: the data of the signals of each name, oldest first.
+    signals: Mapping[str, Sequence[Any]] = field(default_factory=dict, repr=False)
+    source: WorkflowSource | None = field(default=None, repr=False, compare=False)
+    workflow: Workflow | None = field(default=None, repr=False, compare=False)
 
     @property
     def is_cancelled(self) -> bool:
@@ -165,7 +191,13 @@ class Context:
         return self.attempt >= self.max_attempts
 
     def raise_if_cancelled(self) -> None:
-        """Raise `asyncio.CancelledError` if the handler should stop, also in a plain handler."""
+        """Raise `asyncio.CancelledError` if the handler should stop, also in a plain handler.
+
+        Between steps, it leaves a request to cancel the task to the next step, as a replay does.
+        """
+        is_between_steps = self.workflow is not None and self.workflow.calling_step is None
+        if is_between_steps and self.cancelled.reason == "cancelled":
+            return
         if self.is_cancelled:
             raise asyncio.CancelledError
 
@@ -215,3 +247,84 @@ class Context:
         attempt gets the previous checkpoint.
         """
         self.on_checkpoint(value)
+
+    # Steps. Each starts when it is first waited for: `await step`, or `step.result()`.
+
+    @overload
+    def step(self, name: str, child: Submission[T], /) -> Step[T]: ...
+    @overload
+    def step(
+        self, name: str, child: Submittable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Step[T]: ...
+    @overload
+    def step(
+        self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Step[T]: ...
+    @overload
+    def step(
+        self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Step[T]: ...
+    def step(self, name: str, work: Any, /, *args: Any, **kwargs: Any) -> Step[Any]:
+        """Run a function here, or a `@task` handler as a child task, and save the result.
+
+        When the handler runs again, the step returns that result at once. Its wait raises
+        `StepFailed` after the last attempt has failed.
+        """
+        return (self.workflow or self._open_workflow()).step(name, work, args, kwargs)
+
+    def sleep(self, name: str, duration: SleepTime, /) -> Step[None]:
+        """Wait for some seconds, or until a time, without holding a worker."""
+        return self._open_workflow().sleep(name, duration)
+
+    @overload
+    def signal(
+        self, name: str, /, annotation: builtins.type[T], timeout: SleepTime | None = None
+    ) -> Step[T]: ...
+    @overload
+    def signal(
+        self, name: str, /, annotation: object = ..., timeout: SleepTime | None = None
+    ) -> Step[Any]: ...
+    def signal(
+        self, name: str, /, annotation: object = Any, timeout: SleepTime | None = None
+    ) -> Step[Any]:
+        """Read the data of the oldest unread signal of this name, or wait for one.
+
+        The wait raises `TimeoutError`, or `ValueError` if the data do not fit *annotation*.
+        """
+        return self._open_workflow().signal(name, annotation, timeout)
+
+    def all(self, steps: Iterable[Step[T]]) -> Step[list[T]]:
+        """Run *steps* at the same time, and return their results in the given order.
+
+        If some fail, the wait raises the error of the first in that order, when all have ended.
+        """
+        return self._open_workflow().all(steps)
+
+    def first(self, *steps: Step[T]) -> Step[Step[T]]:
+        """Run *steps* at the same time, return the one that ends first, and cancel the others."""
+        return self._open_workflow().first(steps)
+
+    def restart(self, checkpoint: Any = None) -> NoReturn:
+        """Discard the steps, and start the task again with *checkpoint* as `last_checkpoint`."""
+        self._open_workflow().restart(checkpoint)
+
+    @property
+    def dependencies(self) -> Sequence[Step[Any]]:
+        """A step for each task in `depends_on`, in that order."""
+        return self._open_workflow().dependencies
+
+    @property
+    def step_key(self) -> str:
+        """Inside a step's function: an idempotency key that is equal for each run of that step."""
+        return self._open_workflow().step_key()
+
+    def _open_workflow(self) -> Workflow:
+        if self.workflow is not None:
+            return self.workflow
+        with _WORKFLOW_LOCK:
+            if self.workflow is None and self.source is not None:
+                self.workflow = self.source.open_workflow(self)
+            elif self.workflow is None:  # Only tests need this module, which builds on this one.
+                bare = importlib.import_module("quorate.node.worker.steps.bare")
+                self.workflow = bare.BareWorkflow(self)
+            return self.workflow

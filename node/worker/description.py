@@ -34,6 +34,7 @@ class Description:
             "queues": self.queues,
             "types": self.types,
             "tags": self.tags,
+            "steps": True,
         }
         if self.code_version is not None:
             body["code_version"] = self.code_version

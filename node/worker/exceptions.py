@@ -32,7 +32,7 @@ _CALLERS = frozenset(
     f"quorate.node.worker.{name}"
     for name in (
         "calling", "executor", "handler_process", "middleware", "open_resources", "process_pool",
-        "tasks",
+        "steps.functions", "steps.leased", "tasks",
     )
 ) | {
     "contextlib", "quorate.django.handlers", "quorate.django.runs",

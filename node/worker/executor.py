@@ -14,12 +14,12 @@ from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
-from quorate.node.worker.calling import Unfinished, on_loop, on_thread
+from quorate.node.worker.calling import Unfinished, on_loop, on_thread, with_steps
 from quorate.node.worker.context import (
     NO_PROGRESS,
     Cancellation,
@@ -31,10 +31,12 @@ from quorate.node.worker.context import (
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.outcomes import (
+    CANCELLED,
     STOPPED,
     Completed,
     Failed,
     Outcome,
+    Suspended,
     failure,
 )
 from quorate.node.worker.output import RunOutput
@@ -43,6 +45,8 @@ from quorate.node.worker.resources import Resource
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_logs import log_with_traceback
 from quorate.node.worker.run_variables import restored
+from quorate.node.worker.steps.leased import LeasedWorkflow
+from quorate.node.worker.steps.link import RunLink, WorkerSteps
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
@@ -50,6 +54,7 @@ END_SECONDS = 3.0  # How long an async handler may clean up when its worker stop
 # handler's parameters. Together, these tries take about 15 seconds.
 UNCHECKED_STARTS_MAX = 5
 _ATTEMPTS_MAX = 1_000  # No task has more, so no attempt is wrongly taken for the last.
+_NO_SIGNALS: Mapping[str, Any] = MappingProxyType({})
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +76,11 @@ class HandlerRun:
     handler on a thread, it only sets `is_cancelled`.
     """
 
+    # Defaults of the class, because few runs change them.
+    _is_stopped = False
+    _link: RunLink | None = None
+    _thread: threading.Thread | None = None
+
     def __init__(
         self,
         handler: Handler[..., Any],
@@ -81,6 +91,7 @@ class HandlerRun:
         resources: Mapping[Resource[Any], Any] = MappingProxyType({}),
         variables: contextvars.Context | None = None,
         output: RunOutput | None = None,
+        steps: WorkerSteps | None = None,
     ) -> None:
         """The run gets its own copy of the context *variables*, by default of the current ones."""
         self._handler = handler
@@ -89,6 +100,7 @@ class HandlerRun:
         self._listener = listener
         self._middleware = middleware
         self._output = output
+        self._steps = steps
         self._variables_before = contextvars.copy_context() if variables is None else variables
         self._variables = self._variables_before.copy()
         self._variables_of_call: contextvars.Context | None = None
@@ -96,13 +108,10 @@ class HandlerRun:
         reporter = _Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
         self.context = _context_of(lease, reporter, resources, output)
+        self.context.source = self
         self._variables.run(current_run.set, self.context)
         if output is not None and output.keeps_logs:
             self._variables.run(keep_logs, output.keep_line)
-
-    @property
-    def _is_stopped(self) -> bool:
-        return self.context.cancelled.reason is not None
 
     def start(self) -> None:
         """Start the handler. The listener gets its outcome."""
@@ -112,24 +121,54 @@ class HandlerRun:
             return
         enter = partial(entered, self._middleware, context)
         if handler.in_process or handler.is_async:
-            work = on_loop(enter, self._call, context.cancelled)
+            work = on_loop(enter, self._call, context)
             self._follow(self._loop.create_task(work, context=self._variables))
         else:
             name = f"{handler.name} {context.task_id}"
-            self._follow(on_thread(enter, self._call, self._variables, name=name))
+            self._follow(on_thread(enter, self._call_on_thread, self._variables, name=name))
 
     def stop(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop. The listener still gets its outcome.
 
         Only the first call has an effect: a second cancellation would interrupt the handler's
-        cleanup.
+        cleanup. A workflow that is cancelled goes on, so that it can undo its steps.
         """
+        has_steps = self._lease.get("steps") or (self._link is not None and self._link.is_used)
+        if reason == "cancelled" and has_steps:
+            self._linked().cancel()
+        else:
+            self._stop(reason)
+
+    def drain(self) -> None:
+        """Let a workflow save its running steps, and leave the others to another worker."""
+        self._linked().notify("drain")
+
+    def open_workflow(self, context: Context) -> LeasedWorkflow:
+        """Create the steps of the run, on any thread."""
+        link = self._linked()
+        root = self._work if isinstance(self._work, asyncio.Task) else self._thread
+        workflow = LeasedWorkflow(context, self._lease, root, link, link.shared)
+        link.listen(workflow.notify)
+        if self._is_stopped:
+            workflow.notify("stop")
+        return workflow
+
+    def _linked(self) -> RunLink:
+        assert self._steps is not None, "only a worker runs handlers with steps"
+        with _LINK_LOCK:
+            self._link = self._link or RunLink(self._steps, self._lease, self._output, self._stop)
+        return self._link
+
+    def _stop(self, reason: StopReason) -> None:
         if reason != "cancelled" and self._output is not None:
             self._output.discard()
         if self._is_stopped:
             return
         self.variables_for_logs().run(self._log_stop, reason)
+        self._is_stopped = True
         self.context.cancelled.set(reason)
+        if self._link is not None:
+            self._link.notify("stop")
         if isinstance(self._work, asyncio.Task):  # A thread cannot be cancelled.
             self._work.cancel()
 
@@ -170,6 +209,10 @@ class HandlerRun:
             return self._in_process(arguments)
         return self._handler.call(self.context, arguments)
 
+    def _call_on_thread(self) -> Any:
+        self._thread = threading.current_thread()
+        return with_steps(self._call, self.context)
+
     def _in_process(self, arguments: dict[str, Any]) -> Awaitable[Any]:
         return self._processes.run(
             self._handler,
@@ -177,6 +220,7 @@ class HandlerRun:
             arguments,
             self._output,
             timeout_seconds=self._lease.get("timeout"),
+            link=None if self._steps is None else self._linked(),
         )
 
     def _follow(self, work: asyncio.Future[Any]) -> None:
@@ -194,14 +238,22 @@ class HandlerRun:
             return
         else:
             # A handler that knew of its stop may have returned a part of its result.
-            outcome = STOPPED if self.context.cancelled.was_noticed else result
+            is_partial = self.context.cancelled.was_noticed and type(result) is not Suspended
+            outcome = STOPPED if is_partial else result
+        # Break the reference cycles, which would keep the task's data in memory.
+        self.context.source = _ENDED
+        if self._link is not None:
+            self._link.close()
+            self.context.workflow = None
+            if outcome is STOPPED and self._link.is_used and not self._is_stopped:
+                outcome = CANCELLED
         if self._output is not None and (storing := self._output.close()) is not None:
             storing.add_done_callback(partial(self._on_stored, outcome))
         else:
             self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _failure(self, error: BaseException) -> Failed:
-        if isinstance(error, asyncio.CancelledError) and self._is_stopped:
+        if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
             return STOPPED  # A handler on a thread has raised it.
         failed = self._judge_start(failure(error))
         self.variables_for_logs().run(self._log, failed, error)
@@ -216,7 +268,7 @@ class HandlerRun:
         self._listener.on_outcome(self.context.lease_token, outcome)
 
     def _continue(self, unfinished: Unfinished) -> None:
-        finishing = unfinished.finish(self.context.cancelled)
+        finishing = unfinished.finish(self.context)
         work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._follow(work)
@@ -291,6 +343,8 @@ def _context_of(
     context.on_progress = reporter.on_progress
     context.on_checkpoint = reporter.on_checkpoint
     context.on_emit = ignore if output is None else output.emit
+    context.signals = _NO_SIGNALS
+    context.workflow = None
     # Older nodes do not send the remaining fields.
     context.max_attempts = lease.get("max_attempts", _ATTEMPTS_MAX)
     context.deliveries = lease.get("deliveries") or context.attempt
@@ -301,6 +355,16 @@ def _context_of(
     scheduled_for = lease.get("scheduled_for")
     context.scheduled_for = scheduled_for and timestamps.as_datetime(scheduled_for)
     return context
+
+
+class _EndedRun:
+    """Stops the threads and asyncio tasks that outlive their run at their next step."""
+
+    def open_workflow(self, context: Context) -> NoReturn:
+        raise asyncio.CancelledError(f"the run of task {context.task_id} has ended")
+
+
+_ENDED = _EndedRun()
 
 
 class _Reporter:
@@ -340,3 +404,4 @@ class _Reporter:
 
 # One lock is enough for all runs, because each run holds it only briefly.
 _PROGRESS_LOCK = threading.Lock()
+_LINK_LOCK = threading.Lock()

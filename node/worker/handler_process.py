@@ -6,6 +6,7 @@ closes. The worker stops a task by killing this process, which then cannot close
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import inspect
 import logging
@@ -29,14 +30,17 @@ from quorate.gateway.wire.values import simplified
 from quorate.node.local.child_process import hold_on_to_parent
 from quorate.node.logs import configure_logging
 from quorate.node.signals import ignore_sigterm
+from quorate.node.worker.calling import Returned, with_steps
 from quorate.node.worker.context import Context, NotStarted
 from quorate.node.worker.exceptions import message_of
 from quorate.node.worker.handlers import import_module
 from quorate.node.worker.kept_logs import keep_logs
 from quorate.node.worker.open_resources import ProcessResources
 from quorate.node.worker.outcomes import (
+    CANCELLED,
     Completed,
     Outcome,
+    Suspended,
     UnreportableError,
     exited,
     failure,
@@ -47,6 +51,7 @@ from quorate.node.worker.resources import Resource
 from quorate.node.worker.run_logs import mark_records
 from quorate.node.worker.run_variables import portable
 from quorate.node.worker.sentry_scopes import in_own_scopes
+from quorate.node.worker.steps.process_link import Answers, ProcessLink
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
 
@@ -69,7 +74,10 @@ def main(descriptor: int, process_name: str, level: str) -> None:
         # A handler's child process must not keep the socket open.
         connection.set_inheritable(False)
         messages = _messages(connection)
-        setup: ProcessSetup = next(messages, ProcessSetup())
+        setup: ProcessSetup | None = next(messages, None)
+        if setup is None:
+            return
+        answers = Answers(setup["answers"], replays=setup.get("replays", False))
         lock = threading.Lock()
         with closing(ProcessResources(setup.get("replaced", ()))) as resources:
             for module, name, fields, arguments in messages:
@@ -80,7 +88,7 @@ def main(descriptor: int, process_name: str, level: str) -> None:
                 reporter = _Reporter(connection, lock, fields["lease_token"])
                 reporter.say("begun")
                 trace = fields.pop("trace", None)
-                context = reporter.context(fields, resources)
+                context = reporter.context(fields, resources, answers)
                 around: list[Middleware[Context]] = [partial(continued, trace), in_own_scopes]
                 if setup.get("keeps_logs"):
                     around.insert(0, reporter.keep_logs)
@@ -118,11 +126,15 @@ class _Reporter:
         self._lock = lock
         self._token = token
 
-    def context(self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any]) -> Context:
+    def context(
+        self, fields: dict[str, Any], resources: Mapping[Resource[Any], Any], answers: Answers
+    ) -> Context:
         """Create the run's context, which sends all that the handler reports to the worker."""
         scheduled_for = timestamps.as_datetime(fields.pop("scheduled_for"))
+        link = ProcessLink(answers, fields.pop("lease", {}), partial(self._send, "steps"))
         return Context(
             **fields,
+            source=link,
             scheduled_for=scheduled_for,
             resources=resources,
             on_progress=lambda value: self._send("progress", value),
@@ -146,6 +158,12 @@ class _Reporter:
 
     def finish(self, outcome: Outcome) -> None:
         """Send the outcome of the run."""
+        if isinstance(outcome, Suspended):
+            self._send("suspended", outcome.call, outcome.fields)
+            return
+        if outcome is CANCELLED:
+            self._send("cancelled", None)
+            return
         if isinstance(outcome, Completed):
             try:
                 self._send("completed", outcome.result)
@@ -184,6 +202,8 @@ def _run(
         return contextvars.copy_context().run(_call, handler, context, arguments, middleware)
     except SystemExit as error:
         return failure(exited(error))
+    except asyncio.CancelledError as error:
+        return CANCELLED if context.cancelled.reason == "cancelled" else failure(error)
     except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
         return failure(error)
 
@@ -193,13 +213,14 @@ def _call(
     context: Context,
     arguments: dict[str, Any],
     middleware: Sequence[Middleware[Context]],
-) -> Completed:
+) -> Returned:
     current_run.set(context)
     with entered(middleware, context):
         try:
-            return Completed(handler.call(context, arguments))
+            result = with_steps(partial(handler.call, context, arguments), context)
         except SystemExit as error:
             raise exited(error) from error
+    return result if type(result) is Suspended else Completed(result)
 
 
 def _load(place: Place, setup: ProcessSetup) -> tuple[Handler[..., Any], list[Middleware[Context]]]:

@@ -16,7 +16,15 @@ from typing import Any, Final, Protocol
 from quorate.node.worker.actions import Ask, Calls, Object, Start, Stop
 from quorate.node.worker.ahead import WAIT_SECONDS_MAX, Ahead
 from quorate.node.worker.context import StopReason
-from quorate.node.worker.outcomes import Completed, Outcome, UnreportableError, failure, fallback
+from quorate.node.worker.outcomes import (
+    Completed,
+    Outcome,
+    Suspended,
+    UnreportableError,
+    failure,
+    fallback,
+    unsuspended,
+)
 
 log = logging.getLogger(__name__)
 
@@ -246,7 +254,10 @@ class HeldLeases:
     def _cancel(self, held: HeldLease) -> None:
         if held.hold is RUNNING:
             self._calls.actions.append(Stop(held.token))
-        elif held.hold is WAITING:
+        # A workflow that arrives cancelled would only come back, because it must run once more.
+        elif held.hold is WAITING and not (
+            held.lease["cancel_requested"] and held.lease.get("steps")
+        ):
             self._return(held)  # The cluster then ends the task as cancelled.
 
     def _return(self, held: HeldLease) -> None:
@@ -330,6 +341,11 @@ class HeldLeases:
                 held.outcome = failure(UnreportableError(detail))
                 self._report(held)
                 return
+            code = value.get("code")
+            if ask.name in ("suspend", "restart") and code not in ("lease_lost", "task_unknown"):
+                held.outcome = unsuspended(code, detail)
+                self._report(held)
+                return
         if ask.name == "progress":
             if held.is_progress_sent:
                 held.progress = None
@@ -370,6 +386,9 @@ class HeldLeases:
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result
+        elif isinstance(outcome, Suspended):
+            name = outcome.call
+            body |= outcome.fields
         elif outcome is None or outcome.is_returned or (outcome.interrupted and self.is_draining):
             name = "release"  # The task has not run, or the shutdown caused its failure.
         else:

@@ -9,7 +9,7 @@ from concurrent.futures import BrokenExecutor
 from dataclasses import dataclass, field, replace
 from signal import SIGINT, SIGTERM
 from subprocess import CalledProcessError
-from typing import Any
+from typing import Any, Literal
 
 from quorate.node.worker.context import GiveUp, NotStarted
 from quorate.node.worker.exceptions import (
@@ -21,6 +21,7 @@ from quorate.node.worker.exceptions import (
     repr_of,
 )
 from quorate.node.worker.retry import Retry
+from quorate.node.worker.steps.errors import is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
@@ -61,9 +62,19 @@ class Failed:
         return self.choice is not None and "counts" in self.choice
 
 
-Outcome = Completed | Failed
+@dataclass(frozen=True, slots=True)
+class Suspended:
+    """A run with steps has ended, and the task goes on in another run."""
+
+    call: Literal["suspend", "restart"]
+    fields: dict[str, Any]
+
+
+Outcome = Completed | Failed | Suspended
 
 STOPPED = Failed("stopped before it finished")
+# The cluster would retry a cancelled task with steps that is only `STOPPED`.
+CANCELLED = Failed(STOPPED.error, choice={"cancelled": True})
 
 
 class HandlerExitedError(Exception):
@@ -134,7 +145,7 @@ def failure(error: BaseException) -> Failed:
     )
     return Failed(
         _bounded(text),
-        retry=not isinstance(error, GiveUp),
+        retry=not (isinstance(error, GiveUp) or is_saved(error)),
         interrupted=_is_interruption(error),
         exception=None if is_own else describe(error),
     )
@@ -169,6 +180,13 @@ def fallback(outcome: Outcome | None, code: object) -> tuple[Failed, str] | None
         outcome.error or "Retry", started=not outcome.is_snooze, exception=outcome.exception
     )
     return plain, "until the cluster is upgraded, it chooses the delay itself and pauses no limit"
+
+
+def unsuspended(code: object, detail: str) -> Failed:
+    """What to report if the cluster has refused to suspend or restart a task."""
+    if code == "upgrade_pending":
+        return failure(Retry(detail, counts=False))
+    return Failed(f"the cluster rejected a step: {detail}", retry=False)
 
 
 def _is_interruption(error: BaseException | None) -> bool:

@@ -138,6 +138,11 @@ class RunOutput:
         if self._values is not None:
             await self._values.wait_while_full()
 
+    async def wait_until_stored(self) -> None:
+        """Wait until the values that were emitted so far are stored or discarded."""
+        if self._values is not None:
+            await self._values.flush()
+
     def close(self) -> asyncio.Task[str | None] | None:
         """Take no more. If anything was queued, return the task that waits until it is stored.
 
@@ -176,6 +181,7 @@ class _Batches:
         self._unsent: deque[tuple[Any, int]] = deque()
         self._unsent_bytes = 0
         self._offset = 0  # How many items were sent or dropped.
+        self._stored = 0  # How many of those no longer wait for an answer.
         self._is_sending = False  # From the first item of a batch until nothing is left.
         self._is_discarded = False
         self._task: asyncio.Task[None] | None = None
@@ -205,10 +211,13 @@ class _Batches:
             await self._change()
 
     async def flush(self) -> None:
-        """Send the rest without pauses, and wait until it is stored or discarded."""
-        self._hurry.set()
-        while self._is_sending and not self._is_discarded:
+        """Send what is queued now without pauses, and wait until it is stored or discarded."""
+        with self._taken:
+            queued = self._offset + len(self._unsent)
+        while self._stored < queued and not self._is_discarded:
+            self._hurry.set()
             await self._change()
+        self._hurry.clear()
 
     def discard(self) -> None:
         with self._taken:
@@ -239,6 +248,8 @@ class _Batches:
         try:
             while (body := self._take()) is not None:
                 await self._send(body)
+                self._stored = body["offset"] + len(body[self._kind.member])
+                self._changed.set()
                 await self._pause(self._kind.pause_seconds)
         except (LeaseLost, TaskUnknown):
             self.discard()

@@ -26,10 +26,12 @@ from quorate.gateway.tracing.active import carried
 from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, is_stopped
+from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
 from quorate.node.worker.output import RunOutput
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_variables import adopt
+from quorate.node.worker.steps.link import RunLink
+from quorate.node.worker.steps.process_link import Relay
 from quorate.node.worker.tasks import Handler
 
 MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
@@ -59,6 +61,8 @@ class ProcessSetup(TypedDict, total=False):
     middleware: list[Place]
     replaced: list[str]  # The names of the resources that the worker replaces.
     keeps_logs: bool
+    replays: bool
+    answers: int  # The descriptor of the socket for `steps/process_link.py`.
 
 
 class Processes:
@@ -95,6 +99,7 @@ class Processes:
         output: RunOutput | None = None,
         *,
         timeout_seconds: float | None = None,
+        link: RunLink | None = None,
     ) -> Any:
         """Run the handler and return its result. Cancelling this kills the process.
 
@@ -119,7 +124,7 @@ class Processes:
             try:
                 if not process.is_ready_for(place):
                     await _prepare(process, place, timeout_seconds)
-                result = await process.run(place, context, arguments, output)
+                result = await process.run(place, context, arguments, output, link)
             except _DiedBeforeRun as error:
                 if not has_run:
                     raise NotStarted(str(error)) from None
@@ -196,6 +201,7 @@ class _Process:
         process: asyncio.subprocess.Process,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
+        answers: asyncio.StreamWriter,
     ) -> None:
         self.is_idle = True  # Whether the process can run another task.
         self.runs = 0  # How many runs the process has begun.
@@ -207,29 +213,34 @@ class _Process:
         self._exited = asyncio.create_task(self._wait())
         self._reader = reader
         self._writer = writer
+        self._answers = answers
         self._unpacker = msgpack.Unpacker(max_buffer_size=MESSAGE_BYTES_MAX, strict_map_key=False)
 
     @classmethod
     async def start(cls, name: str, setup: ProcessSetup) -> Self:
         """Start a process in its own Unix session, so that only the worker gets Ctrl-C."""
         ours, theirs = socket.socketpair()
+        our_answers, their_answers = socket.socketpair()
+        setup = {**setup, "answers": their_answers.fileno()}
         level = logging.getLevelName(logging.getLogger().getEffectiveLevel()).lower()
-        with theirs:
+        with theirs, their_answers:
             try:
                 process = await asyncio.create_subprocess_exec(
                     *(sys.executable, "-c", _BOOT, json.dumps(sys.path)),
                     *(str(theirs.fileno()), name, level),
                     stdin=asyncio.subprocess.DEVNULL,
                     start_new_session=True,
-                    pass_fds=(theirs.fileno(),),
+                    pass_fds=(theirs.fileno(), their_answers.fileno()),
                     env={**os.environ, **variables_for_child(), PARENT_VARIABLE: str(os.getpid())},
                 )
             except OSError as error:
                 ours.close()
+                our_answers.close()
                 raise NotStarted(f"cannot start a process: {error}") from error
         reader, writer = await asyncio.open_unix_connection(sock=ours)
         writer.write(msgpack.packb(setup))
-        return cls(process, reader, writer)
+        _, answers = await asyncio.open_unix_connection(sock=our_answers)
+        return cls(process, reader, writer, answers)
 
     @property
     def is_stuck(self) -> bool:
@@ -258,13 +269,29 @@ class _Process:
         context: Context,
         arguments: dict[str, Any],
         output: RunOutput | None,
+        link: RunLink | None,
     ) -> Any:
         """Run a handler in the process and return its result."""
         self.is_idle = self._has_begun = False
         fields = _fields_of(context)
         if trace := carried():
             fields["trace"] = trace
+        if link is not None and (page := link.lease.get("steps")):
+            fields["lease"] = {"steps": page, "depends_on": link.lease["depends_on"]}
         self._send(*place, fields, arguments)
+        relay = None if link is None else Relay(link, self._answers)
+        try:
+            kind, values = await self._follow(context, output, relay)
+        finally:
+            if relay is not None:
+                relay.close()
+        self.is_idle = True
+        return _result(kind, values, context)
+
+    async def _follow(
+        self, context: Context, output: RunOutput | None, relay: Relay | None
+    ) -> tuple[str, list[Any]]:
+        """Pass on the messages of a run, and return the last one."""
         while True:
             token, kind, *values = await self._next()
             if token != context.lease_token:
@@ -272,20 +299,10 @@ class _Process:
             if kind == "begun":
                 self._has_begun = True
                 self.runs += 1
+            elif kind == "steps" and relay is not None:
+                relay.receive(*values)
             elif not await _pass_on(kind, values[0], context, output):
-                break
-        self.is_idle = True
-        if kind == "completed":
-            return values[0]
-        error, may_retry, interrupted, exception, choice = values
-        if kind == "not_started":
-            raise NotStarted(error)
-        cause = None if exception is None else RaisedInProcess(exception)
-        if choice is not None:
-            raise Retry.of_choice(error, choice) from cause
-        if not may_retry:
-            raise GiveUp(error) from cause
-        raise ProcessFailedError(error, interrupted=interrupted) from cause
+                return kind, values
 
     async def kill(self) -> int:
         """Kill the process and its child processes, wait for it, and return its exit status."""
@@ -314,6 +331,7 @@ class _Process:
         that the process has exited.
         """
         status = await self._process.wait()
+        self._answers.close()
         if not self.is_idle or self._preparing:
             self._kill_group()
         return status
@@ -353,6 +371,26 @@ class _Process:
             return await self._reader.read(_CHUNK_BYTES)
         except ConnectionError:
             return b""
+
+
+def _result(kind: str, values: list[Any], context: Context) -> Any:
+    """Return or raise what the last message of a run says."""
+    if kind == "completed":
+        return values[0]
+    if kind == "suspended":
+        return Suspended(*values)
+    if kind == "cancelled":
+        context.cancelled.set()
+        raise asyncio.CancelledError
+    error, may_retry, interrupted, exception, choice = values
+    if kind == "not_started":
+        raise NotStarted(error)
+    cause = None if exception is None else RaisedInProcess(exception)
+    if choice is not None:
+        raise Retry.of_choice(error, choice) from cause
+    if not may_retry:
+        raise GiveUp(error) from cause
+    raise ProcessFailedError(error, interrupted=interrupted) from cause
 
 
 async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | None) -> bool:

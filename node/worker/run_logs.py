@@ -22,7 +22,7 @@ from quorate.node.logs import TASK_FIELDS, formatter_for, may_block
 from quorate.node.terminal import echo
 from quorate.node.worker.context import Context
 from quorate.node.worker.exceptions import RaisedInProcess
-from quorate.node.worker.outcomes import STOPPED, Completed, Failed, Outcome
+from quorate.node.worker.outcomes import CANCELLED, STOPPED, Completed, Failed, Outcome, Suspended
 
 BACKLOG_MAX = 1_000  # How many records may wait for the log thread.
 FLUSH_SECONDS = 5.0  # How long a worker that ends waits for the log thread.
@@ -75,10 +75,12 @@ def log_end(level: int, context: Context, outcome: Outcome, seconds: float) -> N
     """Log the end of a run, unless it has a line already, as failures and timeouts have."""
     if isinstance(outcome, Completed) and context.cancelled.reason in (None, "cancelled"):
         how = "completed in"
-    elif outcome is STOPPED and context.cancelled.reason == "cancelled":
+    elif outcome in (STOPPED, CANCELLED) and context.cancelled.reason == "cancelled":
         how = "was cancelled after"
     elif isinstance(outcome, Failed) and outcome.is_snooze:
         how = "asked to run again later, after"
+    elif isinstance(outcome, Suspended):
+        how = "waits for its steps after" if outcome.call == "suspend" else "restarts after"
     else:
         return
     took = f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"

@@ -225,8 +225,8 @@ class Session:
             if ignored := value.get("ignored_options"):
                 log.warning(
                     "tasks that are submitted by name do not get the @task options of %s, because"
-                    " this worker's token is limited to queues: run `quorate apply` with a token"
-                    " for all queues",
+                    " this worker's token is limited to queues, or may not submit what `notify`"
+                    " names: run `quorate apply` with a token for all queues",
                     ", ".join(ignored),
                 )
             self.heartbeat_seconds = value["heartbeat_seconds"]
@@ -298,6 +298,7 @@ class Session:
         body: dict[str, Any] = {"id": self.worker_id, "epoch": self._epoch, "slots": self._offered}
         if lists_leases:
             body["lease_tokens"] = self.tokens
+            body["steps"] = True  # The node that took the registration may have been too old.
         if self._ahead.wanted:
             body["ahead"] = dict(self._ahead.wanted)
         self.calls.ask("offer", body, after_seconds=after_seconds)

@@ -48,6 +48,8 @@ from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.run_logs import log_end, mark_records
 from quorate.node.worker.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.node.worker.session import Session
+from quorate.node.worker.steps.link import WorkerSteps
+from quorate.node.worker.steps.saving import Shared
 from quorate.node.worker.tasks import Handler, options_of, queues_of
 from quorate.node.worker.traces import traced
 from quorate.node.worker.waits import Waiting
@@ -86,6 +88,7 @@ class WorkerSettings:
     # Stop when this many slots are blocked by handlers that cannot be stopped. None: never.
     restart_when_blocked: int | None = None
     keep_logs: bool = False  # Whether to store what runs log with their tasks.
+    replay: bool = False  # For tests: whether to replay a handler after each of its steps.
     # Credentials for nodes that need a token or use TLS. A field that is None is read from the
     # environment (see `Credentials.given`).
     token: str | None = field(default=None, repr=False)
@@ -152,6 +155,7 @@ class TaskWorker:
             "middleware": [each.place() for each in self._own_middleware],
             "replaced": self._resources.replaced,
             "keeps_logs": self._settings.keep_logs,
+            "replays": self._settings.replay,
         }
 
     def stop(self) -> None:
@@ -220,6 +224,7 @@ class TaskWorker:
     async def _work(self) -> None:
         keeps_logs = self._settings.keep_logs
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
+        self._steps = WorkerSteps(self._link.call, Shared(self._loop, self._settings.replay))
         async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
             self._session.leases.renewed = self._heartbeats.leases
             linking = asyncio.create_task(self._link.run())
@@ -256,6 +261,8 @@ class TaskWorker:
         The cluster requeues the tasks that have not finished.
         """
         session = self._session
+        for run in self._runs.values():
+            run.drain()
         if not session.is_idle:
             log.info("waiting up to %g s for running tasks", self._settings.drain_seconds)
         try:
@@ -435,6 +442,7 @@ class TaskWorker:
             self._resources.values,
             self._variables,
             RunOutput(self._output, lease["id"], token),
+            self._steps,
         )
         try:
             run.start()

@@ -1,0 +1,139 @@
+"""The steps of a `Context` that a test has created: they run one by one, and no time passes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import math
+from collections.abc import Awaitable, Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any, NoReturn
+
+from quorate.cluster.state_machine.step_values import signal_step
+from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.outcomes import Completed
+from quorate.node.worker.steps.functions import Ended, awaited, called, failure_fields, running_step
+from quorate.node.worker.steps.journal import Journal, Saved
+from quorate.node.worker.steps.kinds import Part, Signal, Single
+from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.workflow import Workflow
+from quorate.node.worker.tasks import Handler, kept
+
+
+class BareWorkflow(Workflow):
+    """Calls functions and children once. In a race, signals win, and sleeps come last."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context, Replay(Journal()), None)
+        for name, values in context.signals.items():
+            if not isinstance(values, list | tuple):
+                raise TypeError(f"signals[{name!r}] must be a list of data, not {values!r}")
+            for number, value in enumerate(values, start=1):
+                self._save(signal_step(name, number), "signal", Completed(kept(value)))
+
+    def wait(self, step: Part) -> Generator[Any, None, Any]:
+        yield  # Other branches run, as they do in a worker.
+        for each in self._calls(step):
+            with _running(each):
+                ended = called(each)
+                if isinstance(ended, Awaitable):
+                    ended = yield from awaited(each, ended).__await__()
+            self._save(each.name, each.kind, ended)
+        return step.value
+
+    def block(self, step: Part) -> Any:
+        for each in self._calls(step):
+            with _running(each):
+                ended = called(each)
+                if isinstance(ended, Awaitable):
+                    ended = _on_new_loop(each, ended)
+            self._save(each.name, each.kind, ended)
+        return step.value
+
+    def restart(self, checkpoint: Any) -> NoReturn:
+        context, read = self.context, self.replay.read
+        context.last_checkpoint = kept(checkpoint)
+        context.signals = {
+            name: each[read.get(name, 0) :] for name, each in context.signals.items()
+        }
+        context.workflow = BareWorkflow(context)
+        context.workflow.replay.journal.restarts = self.replay.journal.restarts + 1
+        raise asyncio.CancelledError
+
+    def _reject(self, mistake: GiveUp) -> NoReturn:
+        raise mistake
+
+    def _calls(self, step: Part) -> Iterator[Single]:
+        """Yield what must be called until *step* has ended. Then raise its error, if it has one."""
+        if self.context.cancelled.reason is not None and not step.is_settled:
+            self.context.cancelled.clear()
+            raise asyncio.CancelledError
+        while not self.replay.settle(step):
+            if self.replay.failure is not None:
+                raise self.replay.failure
+            soonest = min(step.unended(), key=_turn)
+            if isinstance(soonest, Signal):
+                raise LookupError(  # noqa: TRY004 - No argument has a wrong type.
+                    f"the handler would wait forever for {soonest.name!r}: pass its data in"
+                    f" Context(signals={{{soonest.signal!r}: […]}})"
+                )
+            if soonest.kind == "sleep":
+                self._save(soonest.name, "sleep", Completed(None))
+            else:
+                yield self._as_call(soonest) if soonest.kind == "task" else soonest
+        if step.error is not None:
+            raise step.error
+
+    def _as_call(self, child: Single) -> Single:
+        handler, task, parent = child.call[0], child.request["task"], self.context
+        if not isinstance(handler, Handler):
+            raise TypeError(
+                f"step {child.name!r} has a Submission, which only a cluster can run: pass its"
+                " handler, or use the fixture quorate_cluster"
+            )
+        context = Context(
+            task_id=f"{parent.task_id}/{child.name}",
+            type=handler.name,
+            tenant=task.get("tenant", parent.tenant),
+            resources=parent.resources,
+            signals=parent.signals,
+        )
+        child.call = (handler.call, (context, handler.bind(task["data"], task["argument"])), {})
+        return child
+
+    def _save(self, name: str, kind: str, ended: Ended) -> None:
+        if isinstance(ended, Completed):
+            outcome = {"status": "completed", "result": ended.result}
+        elif isinstance(ended, Exception):
+            outcome = {"status": "failed", **failure_fields(ended)}
+        else:
+            raise ended
+        with self._lock:
+            place = len(self.replay.saved) + 1
+            step = {"kind": kind, "added": place, "position": place, **outcome}
+            self.replay.saved[name] = Saved(step)
+
+
+def _turn(step: Single | Signal) -> tuple[int, float, str]:
+    if isinstance(step, Signal):
+        return 2, 0, ""
+    if step.kind == "sleep":
+        return 1, step.request.get("sleep", math.inf), step.request.get("until", "")
+    return 0, 0, ""
+
+
+def _on_new_loop(step: Single, work: Awaitable[Any]) -> Ended:
+    """Await *work* on another thread, because this one may be running an event loop."""
+    variables = contextvars.copy_context()
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(lambda: variables.run(asyncio.run, awaited(step, work))).result()
+
+
+@contextmanager
+def _running(step: Single) -> Iterator[None]:
+    token = running_step.set(step)
+    try:
+        yield
+    finally:
+        running_step.reset(token)

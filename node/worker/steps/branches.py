@@ -1,0 +1,109 @@
+"""Numbers the uses of each name in a run, and finds branches whose numbers would depend on timing.
+
+A *branch* is an asyncio task or a thread that uses steps. The *root* is the handler's own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextvars import ContextVar
+from typing import Any
+
+from quorate.gateway.wire.annotations import shown
+from quorate.node.worker.context import GiveUp
+
+NAME_CHARACTERS_MAX = 200
+
+Owner = asyncio.Task[Any] | threading.Thread
+
+# An asyncio task inherits this from the branch that creates it.
+_lineage: ContextVar[tuple[object, ...]] = ContextVar("quorate.branches", default=())
+
+
+class Branch:
+    """One branch. Create it on its own task or thread."""
+
+    __slots__ = ("is_new", "lineage", "owner", "since")
+
+    def __init__(self, owner: Owner, since: int, *, is_new: bool) -> None:
+        self.owner = owner
+        self.since = since  # How many names the run had used before this branch appeared.
+        self.is_new = is_new  # Whether the branches that began with it may still be unknown.
+        self.lineage = (*_lineage.get(), object())
+        _lineage.set(self.lineage)
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether it may still use a step."""
+        owner = self.owner
+        return owner.is_alive() if isinstance(owner, threading.Thread) else not owner.done()
+
+    def races_with(self, other: Branch, used: int) -> bool:
+        """Whether this branch might have come before the run's *used*-th use, by *other*."""
+        if other.lineage[-1] in self.lineage:
+            return used > self.since
+        return other.is_alive or (used > self.since and self.lineage[-1] not in other.lineage)
+
+
+class Branches:
+    """The branches of one run, and the names that they have used."""
+
+    def __init__(self, root: Owner | None) -> None:
+        self.root = root
+        self.uses = 0
+        self.has_others = False  # Whether any branch but the root has appeared.
+        self.by_owner: dict[Owner, Branch] = {}
+        # For each name: how often it was used, by which branch last, and `uses` at that time.
+        self._names: dict[str, tuple[int, Branch, int]] = {}
+
+    def current(self) -> Branch:
+        """The branch of the caller."""
+        loop = asyncio._get_running_loop()
+        owner = (loop and asyncio.current_task(loop)) or threading.current_thread()
+        branch = self.by_owner.get(owner)
+        if branch is None:
+            branch = self.by_owner[owner] = Branch(owner, self.uses, is_new=owner is not self.root)
+            self.has_others |= branch.is_new
+        return branch
+
+    def number(self, name: str, branch: Branch, prefix: str = "") -> str:
+        """Count a use of *name*, and return the full name of its step.
+
+        Raises:
+            TypeError, ValueError: the name is invalid.
+            GiveUp: another branch uses it too.
+        """
+        if not isinstance(name, str):
+            raise TypeError(f"the first argument must be the step's name, not {shown(name)}")
+        key = prefix + name
+        last = self._names.get(key)
+        if last is None or ":" in name:
+            _check(name)
+        elif last[1] is not branch and branch.races_with(last[1], last[2]):
+            raise GiveUp(
+                f"two concurrent branches use the step name {name!r}, so a replay could swap their"
+                " results: give each branch its own names"
+            )
+        count = 1 if last is None else last[0] + 1
+        self.uses += 1
+        self._names[key] = (count, branch, self.uses)
+        return f"{key}#{count}"
+
+    def has_used(self, full_name: str) -> bool:
+        """Whether `number` has returned this name."""
+        key, _, count = full_name.rpartition("#")
+        return key in self._names and count.isdecimal() and int(count) <= self._names[key][0]
+
+    def alive(self) -> set[Owner]:
+        """The owners of the root and of the other branches that have not ended."""
+        self.by_owner = {owner: each for owner, each in self.by_owner.items() if each.is_alive}
+        return {*self.by_owner, self.root} if self.root else set(self.by_owner)
+
+
+def _check(name: str) -> None:
+    if not 0 < len(name) <= NAME_CHARACTERS_MAX or "#" in name or ":" in name:
+        raise ValueError(
+            f"a step's name must have 1 to {NAME_CHARACTERS_MAX} characters, without '#' and ':',"
+            f" not {shown(name)}"
+        )

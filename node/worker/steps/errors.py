@@ -1,0 +1,55 @@
+"""The exceptions that a wait for a step raises."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from quorate.cluster.errors import QuorateError
+
+
+class SavedError(QuorateError):
+    """Each replay would raise this again, so a task that does not catch it is not retried."""
+
+
+class StepFailed(SavedError):
+    """A step did not complete. The attributes are the same on each replay.
+
+    Attributes:
+        step: the full name, such as `charge#1`.
+        status: `failed` or `cancelled`.
+        error: the message, such as `ValueError: no such card`, or None.
+        exception_type: the class of the exception, such as `shop.Declined`, or None.
+        attributes: the public attributes of that exception.
+    """
+
+    def __init__(
+        self,
+        step: str,
+        status: str = "failed",
+        error: str | None = None,
+        exception_type: str | None = None,
+        attributes: Mapping[str, Any] | None = None,
+    ) -> None:
+        how = "was cancelled" if status == "cancelled" else status
+        super().__init__(f"step {step!r} {how}: {error}" if error else f"step {step!r} {how}")
+        self.step = step
+        self.status = status
+        self.error = error
+        self.exception_type = exception_type
+        self.attributes = dict(attributes or {})
+
+
+class SignalTimeout(TimeoutError, SavedError):
+    """No signal arrived in time."""
+
+
+class InvalidSignal(SavedError, ValueError):
+    """The data of a signal do not fit the annotation. The signal counts as read."""
+
+
+def is_saved(error: BaseException) -> bool:
+    """Whether *error* is a `SavedError`, or a group of nothing else."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_saved, error.exceptions))
+    return isinstance(error, SavedError)

@@ -1,0 +1,135 @@
+"""Calls the function of a step, and describes its outcome for the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import Any
+
+from quorate.node.worker.actions import Object
+from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
+from quorate.node.worker.steps.kinds import Single
+from quorate.node.worker.tasks import kept_with_size
+
+# The step whose function is calling, also on its thread and in a handler's process.
+running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
+
+Ended = Completed | BaseException
+
+
+class FunctionRun:
+    """One call of a step's function. Its asynchronous part, if it has one, runs on *loop*."""
+
+    def __init__(
+        self,
+        step: Single,
+        attempt: int,
+        variables: contextvars.Context,
+        loop: asyncio.AbstractEventLoop,
+        on_end: Callable[[FunctionRun, Ended], None],
+    ) -> None:
+        self.step = step
+        self.attempt = attempt
+        self.is_async = inspect.iscoroutinefunction(step.call[0])
+        self.is_interrupted = False
+        self.variables = variables.copy()
+        self.variables.run(running_step.set, step)
+        self._loop = loop
+        self._on_end = on_end
+        self._task: asyncio.Task[Ended] | None = None
+
+    def start(self) -> None:
+        """Start an async function on the loop, and a plain one on a new thread."""
+        if self.is_async:
+            call_on(self._loop, self._start_task, None)
+            return
+        try:
+            threading.Thread(target=self.run, name=f"step {self.step.name}", daemon=True).start()
+        except RuntimeError as error:
+            self._on_end(self, error)
+
+    def run(self) -> None:
+        """Call a plain function on this thread."""
+        ended = self.variables.run(called, self.step)
+        if isinstance(ended, Completed | BaseException):
+            self._on_end(self, ended)
+        else:
+            call_on(self._loop, self._start_task, ended)
+
+    def interrupt(self) -> None:
+        """Cancel an async function, once. A thread cannot be stopped."""
+        if not self.is_interrupted:
+            self.is_interrupted = True
+            if self._task is not None:
+                call_on(self._loop, self._task.cancel)
+
+    def _start_task(self, work: Awaitable[Any] | None) -> None:
+        self._task = self._loop.create_task(awaited(self.step, work), context=self.variables)
+        self._task.add_done_callback(self._on_done)
+        if self.is_interrupted:
+            self._loop.call_soon(self._task.cancel)
+
+    def _on_done(self, task: asyncio.Task[Ended]) -> None:
+        self._on_end(self, asyncio.CancelledError() if task.cancelled() else task.result())
+
+
+def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *args: Any) -> None:
+    """Call *function* on *loop*: now if that is the caller's, and otherwise soon."""
+    if asyncio._get_running_loop() is loop:
+        function(*args)
+        return
+    with contextlib.suppress(RuntimeError):  # The event loop is closed.
+        loop.call_soon_threadsafe(function, *args)
+
+
+def called(step: Single) -> Ended | Awaitable[Any]:
+    """Call the function. If it returns something to await, pass that to `awaited`."""
+    function, args, kwargs = step.call
+    try:
+        result = function(*args, **kwargs)
+    except BaseException as error:  # noqa: BLE001 - Any exception fails the step.
+        return _raisable(error)
+    return result if inspect.isawaitable(result) else _completed(step, result)
+
+
+async def awaited(step: Single, work: Awaitable[Any] | None) -> Ended:
+    """Await *work*, or else a new call of the function."""
+    function, args, kwargs = step.call
+    try:
+        result = await (function(*args, **kwargs) if work is None else work)
+    except (asyncio.CancelledError, GeneratorExit):
+        raise
+    except BaseException as error:  # noqa: BLE001 - Any exception fails the step.
+        return _raisable(error)
+    return _completed(step, result)
+
+
+def failure_fields(error: BaseException) -> Object:
+    """The fields with which `add_steps` saves *error*."""
+    failed = failure(error)
+    fields = {"error": failed.error or type(error).__name__}
+    return fields if failed.exception is None else {**fields, "exception": failed.exception}
+
+
+def _completed(step: Single, result: Any) -> Ended:
+    try:
+        copy, size = kept_with_size(result)
+        step.returns.read(copy)  # Once it is saved, no replay could get past it.
+    except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+        return UnreportableError(error)
+    return Completed(copy, size)
+
+
+def _raisable(error: BaseException) -> BaseException:
+    if isinstance(error, SystemExit | KeyboardInterrupt):
+        return exited(error)
+    if isinstance(error, StopIteration):  # A future cannot hold it.
+        replaced = RuntimeError("the step's function raised StopIteration")
+        replaced.__cause__ = error
+        return replaced
+    return error

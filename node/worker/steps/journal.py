@@ -1,0 +1,123 @@
+"""A worker's copy of the saved steps of a task, and the cache that keeps it between runs.
+
+It does no I/O: it is given the pages that the cluster has sent.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import OrderedDict
+from typing import Any
+
+import msgpack
+
+from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.node.worker.actions import Object
+from quorate.node.worker.steps.errors import StepFailed
+
+CACHE_BYTES_MAX = 64 << 20
+# The cluster needs memory to remember what a worker keeps, so smaller journals are sent again.
+CACHED_BYTES_MIN = 4 << 10
+_STEP_BYTES = 400  # A step without its outcome.
+
+
+class Saved:
+    """A step as the cluster has it. `position` is None while it is open."""
+
+    __slots__ = ("_is_packed", "_outcome", "added", "kind", "position", "size", "status")
+
+    def __init__(self, step: Object) -> None:
+        self.kind: str = step["kind"]
+        self.status: str = step["status"]
+        self.added: int = step["added"]
+        self.position: int | None = step["position"]
+        outcome: Any = step.get("result")
+        if self.status in ("failed", "cancelled"):
+            outcome = [step.get("error"), step.get("exception")]
+        # A handler may change a list that it gets, and the next replay must not see that.
+        self._is_packed = isinstance(outcome, list | dict)
+        self._outcome = outcome = msgpack.packb(outcome) if self._is_packed else outcome
+        self.size = _STEP_BYTES + (len(outcome) if isinstance(outcome, str | bytes) else 0)
+
+    def result(self) -> Any:
+        """A copy of the result of a completed step."""
+        return msgpack.unpackb(self._outcome) if self._is_packed else self._outcome
+
+    def failure(self, name: str) -> StepFailed:
+        """The exception for a step that has failed or was cancelled."""
+        error, exception = msgpack.unpackb(self._outcome)
+        raised = exception or {}
+        failed = StepFailed(name, self.status, error, raised.get("type"), raised.get("attributes"))
+        if traceback := raised.get("traceback"):
+            failed.add_note(f"\nThe step raised:\n{traceback.rstrip()}")
+        return failed
+
+
+class Journal:
+    """The steps of one task up to `cursor`."""
+
+    def __init__(self) -> None:
+        self.steps: dict[str, Saved] = {}
+        self.cursor: str | None = None
+        self.restarts = 0
+        self.discarded: Object = {}
+        self.size = 0  # Roughly the bytes of memory.
+
+    def read(self, page: Object) -> None:
+        """Add a page that continues `cursor`, or that starts from the beginning."""
+        if page["after"] is None:
+            self.steps.clear()
+            self.size = 0
+            self.discarded = page.get("discarded") or {}
+        for step in page["steps"]:
+            before = self.steps.get(step["name"])
+            saved = self.steps[step["name"]] = Saved(step)
+            self.size += saved.size - (before.size if before else 0)
+        self.cursor = page["next"]
+        self.restarts = page["restarts"]
+
+    def cancelled_children(self) -> list[str]:
+        """The steps of the children that the request to cancel has reached, and that still run."""
+        request = self.steps[CANCEL]
+        return [
+            name
+            for name, step in self.steps.items()
+            if step.position is None and step.kind == "task" and step.added < request.added
+        ]
+
+
+class JournalCache:
+    """The journals of the tasks that were suspended last. Any thread may use it."""
+
+    def __init__(self, bytes_max: int = CACHE_BYTES_MAX) -> None:
+        self._free_bytes = bytes_max
+        self._journals: OrderedDict[str, Journal] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def keep(self, task_id: str, journal: Journal) -> bool:
+        """Keep *journal*, which must not change any more. Returns False if that is not worth it."""
+        if journal.size < CACHED_BYTES_MIN:
+            return False
+        with self._lock:
+            self._remove(task_id)
+            self._journals[task_id] = journal
+            self._free_bytes -= journal.size
+            while self._free_bytes < 0:
+                self._remove(next(iter(self._journals)))
+            return task_id in self._journals
+
+    def take(self, task_id: str, page: Object) -> tuple[Journal, bool]:
+        """Return the journal with the *page* of a new lease, and whether it has all steps."""
+        with self._lock:
+            journal = self._remove(task_id)
+        if page["after"] is None:
+            journal = Journal()
+        elif journal is None or journal.cursor != page["after"]:
+            return Journal(), False
+        journal.read(page)
+        return journal, not page["more"]
+
+    def _remove(self, task_id: str) -> Journal | None:
+        journal = self._journals.pop(task_id, None)
+        self._free_bytes += journal.size if journal else 0
+        return journal

@@ -1,0 +1,276 @@
+"""The kinds of steps: when each has ended according to the journal, and with what.
+
+Only positions in the journal decide, never the time at which a worker learns of them, so each
+replay decides the same. This module does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from quorate.cluster.state_machine.step_values import signal_step
+from quorate.gateway.wire.annotations import Misfit
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import NotStarted
+from quorate.node.worker.steps.errors import InvalidSignal, SignalTimeout, StepFailed
+from quorate.node.worker.steps.results import ANYTHING, ResultType
+from quorate.node.worker.steps.step import Step
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.replay import Replay
+    from quorate.node.worker.steps.workflow import Workflow
+
+Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
+Until = list[list[str]]  # As in the call `suspend`.
+Call = tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]
+
+
+class StepsChanged(NotStarted):
+    """A saved step does not match this version of the handler."""
+
+    def __init__(self, name: str, how: str) -> None:
+        super().__init__(f"steps_changed: step {name!r} {how}")
+
+
+class Part(Step[Any]):
+    """A step as a part of a wait. `unended` and `until` rely on the latest `look`."""
+
+    # Defaults of the class, so that a replay need not set them for each step.
+    position: int | None = None  # Where in the journal it has ended.
+    is_settled = False  # Whether `value` or `error` is final.
+    has_lost = False  # Whether another step has won a race against it.
+    value: Any = None
+    error: Exception | None = None
+
+    def result(self) -> Any:
+        """Block until the step has ended."""
+        return self.workflow.block(self)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self.workflow.wait(self)
+
+    def look(self, replay: Replay, claims: Claims, /) -> int | None:
+        """Update and return `position`. This reads no signal."""
+        raise NotImplementedError
+
+    def settle(self, replay: Replay) -> None:
+        """Take the outcome of a step that has ended, and is not settled."""
+        raise NotImplementedError
+
+    def unended(self) -> Iterator[Single | Signal]:
+        """The steps that this unended one waits for."""
+        raise NotImplementedError
+
+    def singles(self) -> Iterator[Single]:
+        """All steps of this one that the journal may have."""
+        raise NotImplementedError
+
+    def until(self) -> Until:
+        """What must end before this unended step needs the handler again."""
+        raise NotImplementedError
+
+    def lose(self, replay: Replay) -> None:
+        """Cancel the step, because another one has ended first."""
+        self.drop()
+        for each in self.singles():
+            each.lose(replay)
+
+    def drop(self) -> None:
+        """End the step as cancelled without saving that, which each replay does again."""
+        if not self.is_settled:
+            self.is_settled, self.position = True, 0
+            self.error = StepFailed(self.name, "cancelled")
+
+
+class Single(Part):
+    """A function, a sleep, a child or a dependency: one step of the journal."""
+
+    call: Call  # Of a function or a child.
+    request: Object  # What `add_steps` needs for a sleep or a child.
+    request_bytes = 0
+    is_started = False  # Whether this run has started it.
+    is_racing = False
+
+    def __init__(
+        self, workflow: Workflow, name: str, kind: str, returns: ResultType = ANYTHING
+    ) -> None:
+        self.workflow = workflow
+        self.name = name
+        self.kind = kind
+        self.returns = returns
+
+    def look(self, replay: Replay, _claims: Claims, /) -> int | None:
+        saved = replay.saved.get(self.name)
+        if saved is not None:
+            if saved.kind != self.kind:
+                raise StepsChanged(self.name, f"is a {self.kind}, but was saved as a {saved.kind}")
+            self.position = saved.position
+        return self.position
+
+    def settle(self, replay: Replay) -> None:
+        saved = replay.saved[self.name]
+        if saved.status == "completed":
+            try:
+                self.value = self.returns.read(saved.result())
+            except Misfit as error:
+                raise StepsChanged(self.name, f"has a saved result that {error}") from None
+        else:
+            self.error = saved.failure(self.name)
+            replay.has_shown_failure = True
+        self.is_settled = True
+
+    def unended(self) -> Iterator[Single]:
+        yield self
+
+    def singles(self) -> Iterator[Single]:
+        yield self
+
+    def until(self) -> Until:
+        return [[self.name]]
+
+    def lose(self, replay: Replay) -> None:
+        replay.cancel(self)
+
+
+class Signal(Part):
+    """A wait for a signal. Once it has started, its name is that of the signal that it reads."""
+
+    def __init__(
+        self, workflow: Workflow, signal: str, returns: ResultType, timeout: Single | None
+    ) -> None:
+        self.workflow = workflow
+        self.name = f"signal:{signal}"
+        self.signal = signal
+        self._returns = returns
+        self._timeout = timeout
+        self._is_late = False
+
+    def look(self, replay: Replay, claims: Claims) -> int | None:
+        if self.is_settled:
+            return self.position
+        claimed = claims.get(self.signal, 0) + 1
+        self.name = signal_step(self.signal, replay.read.get(self.signal, 0) + claimed)
+        saved = replay.saved.get(self.name)
+        arrived = None if saved is None else saved.position
+        expired = None if self._timeout is None else self._timeout.look(replay, claims)
+        self._is_late = expired is not None and (arrived is None or expired < arrived)
+        if not self._is_late:
+            claims[self.signal] = claimed
+        self.position = expired if self._is_late else arrived
+        return self.position
+
+    def settle(self, replay: Replay) -> None:
+        self.is_settled = True
+        if self._is_late:
+            assert self._timeout is not None, "only a timeout makes a signal late"
+            message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
+            self.error = SignalTimeout(message)
+            return
+        replay.read[self.signal] = replay.read.get(self.signal, 0) + 1
+        if self._timeout is not None:
+            replay.cancel(self._timeout)
+        try:
+            self.value = self._returns.read(replay.saved[self.name].result())
+        except Misfit as error:
+            self.error = InvalidSignal(f"the data of the signal {self.signal!r} {error}")
+
+    def unended(self) -> Iterator[Single | Signal]:
+        yield self
+        yield from self.singles()
+
+    def singles(self) -> Iterator[Single]:
+        if self._timeout is not None:
+            yield self._timeout
+
+    def until(self) -> Until:
+        return [[each.name] for each in self.unended()]
+
+
+class Group(Part):
+    """A step that consists of others."""
+
+    def __init__(self, workflow: Workflow, members: Sequence[Part]) -> None:
+        names = [each.name for each in members[:3]] + ["…"] * (len(members) > 3)
+        self.workflow = workflow
+        self.name = f"{type(self).__name__.lower()}({', '.join(names)})"
+        self._members = members
+        self._open = list(dict.fromkeys(members))  # Those that `look` must still look at.
+
+    def unended(self) -> Iterator[Single | Signal]:
+        for each in self._open:
+            if each.position is None:
+                yield from each.unended()
+
+    def singles(self) -> Iterator[Single]:
+        for each in self._members:
+            yield from each.singles()
+
+
+class All(Group):
+    """Ends when all its members have ended."""
+
+    _latest = 0  # The last position of the members that have left `_open`.
+
+    def look(self, replay: Replay, claims: Claims) -> int | None:
+        if self.is_settled:
+            return self.position
+        still_open, positions = [], []
+        for each in self._open:
+            position = each.look(replay, claims)
+            if position is not None and type(each) is Single:
+                self._latest = max(self._latest, position)
+                continue
+            still_open.append(each)
+            if position is not None:
+                positions.append(position)
+        self._open = still_open
+        has_ended = len(positions) == len(still_open)
+        self.position = max([self._latest, *positions]) if has_ended else None
+        return self.position
+
+    def settle(self, replay: Replay) -> None:
+        for each in self._members:
+            if not each.is_settled:
+                each.settle(replay)
+        self.value = [each.value for each in self._members]
+        self.error = next((each.error for each in self._members if each.error is not None), None)
+        self.is_settled = True
+
+    def until(self) -> Until:
+        needs = [each.until() for each in self._open if each.position is None]
+        together = [name for lists in needs if len(lists) == 1 for name in lists[0]]
+        # The end of each race wakes the task, which must cancel the losers.
+        races = [names for lists in needs if len(lists) > 1 for names in lists]
+        return [together, *races] if together else races
+
+
+class First(Group):
+    """Ends with the member that ends first, and cancels the others."""
+
+    def look(self, replay: Replay, claims: Claims) -> int | None:
+        if self.is_settled:
+            return self.position
+        self.position, winner = None, None
+        for each in self._open:
+            own = dict(claims)
+            position = each.look(replay, own)
+            if position is not None and (self.position is None or position < self.position):
+                self.position, winner = position, (each, own)
+        if winner is not None and replay.may_show(self.position):
+            claims.update(winner[1])
+            runners, self._open = self._open, [winner[0]]
+            for each in runners:
+                if each is not winner[0]:
+                    each.has_lost = True
+                    each.lose(replay)
+        return self.position
+
+    def settle(self, replay: Replay) -> None:
+        (self.value,) = self._open
+        if not self.value.is_settled:
+            self.value.settle(replay)
+        self.is_settled = True
+
+    def until(self) -> Until:
+        return [names for each in self._open for names in each.until()]

@@ -1,0 +1,106 @@
+"""Connects the steps of a run to its worker: calls go out, and notices come in."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.step_values import CANCEL
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import StopReason
+from quorate.node.worker.output import RunOutput
+from quorate.node.worker.steps.leased import Notice
+from quorate.node.worker.steps.saving import Answer, Shared
+
+_LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
+
+
+class WorkerSteps(NamedTuple):
+    """What a worker provides for the steps of all its runs."""
+
+    call: Callable[[str, Object, Object], Awaitable[Answer]]
+    shared: Shared
+
+
+class RunLink:
+    """The link of one run. *stop* stops the run as it would stop one without steps."""
+
+    def __init__(
+        self,
+        worker: WorkerSteps,
+        lease: Object,
+        output: RunOutput | None,
+        stop: Callable[[StopReason], None],
+    ) -> None:
+        self.shared = worker.shared
+        self.lease = lease
+        self.is_used = False  # Whether the handler has used a step.
+        self._call = worker.call
+        self._output = output
+        self._stop: Callable[[StopReason], None] | None = stop
+        self._lock = threading.RLock()
+        self._listener: Callable[[Notice], None] | None = None
+        self._notices: list[Notice] = []
+        self._checking: asyncio.Task[None] | None = None
+
+    async def call(self, name: str, body: Object, extras: Object) -> Answer:
+        """Make a call about the task. If the lease turns out to be lost, stop the run."""
+        fields = {**body, "id": self.lease["id"]}
+        if name == "add_steps":
+            fields["lease_token"] = self.lease["lease_token"]
+            if self._output is not None:  # A saved step does not emit its values again.
+                await self._output.wait_until_stored()
+        status, value = await self._call(name, fields, extras)
+        is_over = (
+            value["status"] != "processing" if status < 400 else value.get("code") in _LEASE_OVER
+        )
+        if is_over and self._stop is not None:
+            self._stop("lease lost")
+        return status, value
+
+    def listen(self, listener: Callable[[Notice], None]) -> None:
+        """Pass all notices to *listener*, also the earlier ones. Any thread may call this."""
+        with self._lock:
+            self.is_used = True
+            self._listener = listener
+            for notice in self._notices:
+                listener(notice)
+
+    def notify(self, notice: Notice) -> None:
+        """Pass a notice to the run's steps, once."""
+        with self._lock:
+            if notice not in self._notices:
+                self._notices.append(notice)
+                if self._listener is not None:
+                    self._listener(notice)
+
+    def cancel(self) -> None:
+        """Let the handler compensate if the task is a workflow, and otherwise stop it."""
+        self.notify("cancel")
+        if not self.is_used and self._checking is None:
+            checking = self._stop_unless_workflow()
+            self._checking = asyncio.create_task(checking, context=contextvars.Context())
+
+    def close(self) -> None:
+        """Drop all references to the run, which has ended."""
+        self._stop = self._listener = None
+        if self._checking is not None:
+            self._checking.cancel()
+
+    async def _stop_unless_workflow(self) -> None:
+        """An ordinary task may have signals and dependencies, but never gets the step `cancel`."""
+        page, has_more = self.lease["steps"], True
+        if self.lease["cancel_requested"] and page["after"] is not None:
+            return  # Only a task that was suspended gets a part of its steps.
+        while not self.is_used and all(each["name"] != CANCEL for each in page["steps"]):
+            if not has_more and self._stop is not None:
+                self._stop("cancelled")
+                return
+            status, page = await self.call("steps", {"cursor": page["next"]}, {})
+            if status >= 400:
+                self._checking = None  # The next heartbeat repeats the notice.
+                return
+            has_more = page["more"]

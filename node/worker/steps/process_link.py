@@ -1,0 +1,131 @@
+"""Connects the steps of a handler with `process=True` to its worker.
+
+Calls go over the process's socket, in order with what the handler emits. Answers and notices come
+back over a second socket, which a thread of the process reads while the handler runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import itertools
+import socket
+import threading
+from collections.abc import Callable
+from functools import cached_property, partial
+from typing import Any
+
+import msgpack
+
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import Context
+from quorate.node.worker.steps.leased import LeasedWorkflow
+from quorate.node.worker.steps.link import RunLink
+from quorate.node.worker.steps.saving import Answer, Shared
+
+_CHUNK_BYTES = 256 * 1024
+
+
+class Relay:
+    """The worker's end, for one run."""
+
+    def __init__(self, link: RunLink, writer: asyncio.StreamWriter) -> None:
+        self._link = link
+        self._writer = writer
+        self._calls: dict[int, asyncio.Task[None]] = {}
+
+    def receive(self, kind: str, number: int = 0, *call: Any) -> None:
+        """Handle a message of `ProcessLink`."""
+        if kind == "listen":
+            self._link.listen(partial(self._send, None))
+        elif kind == "call":
+            calling = self._call(number, *call)
+            self._calls[number] = asyncio.create_task(calling, context=contextvars.Context())
+        elif (given_up := self._calls.pop(number, None)) is not None:
+            given_up.cancel()
+
+    def close(self) -> None:
+        """Give up the calls in flight."""
+        for each in self._calls.values():
+            each.cancel()
+
+    async def _call(self, number: int, name: str, body: Object, extras: Object) -> None:
+        self._send(number, await self._link.call(name, body, extras))
+        del self._calls[number]
+
+    def _send(self, number: int | None, content: object) -> None:
+        # A stop kills the process. If it heard of the stop before, it would report an outcome.
+        if content != "stop" and not self._writer.is_closing():
+            self._writer.write(msgpack.packb((self._link.lease["lease_token"], number, content)))
+
+
+class Answers:
+    """The process's end of the second socket. Its thread starts with the first step."""
+
+    def __init__(self, descriptor: int, *, replays: bool) -> None:
+        self.link: ProcessLink | None = None  # That of the current run.
+        self._socket = socket.socket(fileno=descriptor)
+        self._socket.set_inheritable(False)
+        self._replays = replays
+        self._unpacker = msgpack.Unpacker()
+
+    @cached_property
+    def shared(self) -> Shared:
+        """What the runs of this process have in common."""
+        loop = asyncio.new_event_loop()
+        contextvars.Context().run(loop.add_reader, self._socket, self._read)
+        threading.Thread(target=loop.run_forever, name="quorate-steps", daemon=True).start()
+        return Shared(loop, self._replays)
+
+    def _read(self) -> None:
+        chunk = self._socket.recv(_CHUNK_BYTES)
+        if not chunk:
+            asyncio.get_running_loop().remove_reader(self._socket)
+        self._unpacker.feed(chunk)
+        for message in self._unpacker:
+            if (link := self.link) is not None:
+                link.receive(*message)
+
+
+class ProcessLink:
+    """The link of one run in the process. Create it on the handler's thread."""
+
+    def __init__(self, answers: Answers, lease: Object, send: Callable[..., None]) -> None:
+        self._answers = answers
+        self._lease = lease
+        self._send = send
+        self._root = threading.current_thread()
+        self._numbers = itertools.count()
+        self._calls: dict[int, asyncio.Future[Answer]] = {}
+        self._workflow: LeasedWorkflow | None = None
+        answers.link = self
+
+    def open_workflow(self, context: Context) -> LeasedWorkflow:
+        """Create the steps of the run."""
+        shared = self._answers.shared
+        self._workflow = LeasedWorkflow(context, self._lease, self._root, self, shared)
+        self._send("listen")
+        return self._workflow
+
+    async def call(self, name: str, body: Object, extras: Object) -> Answer:
+        """Let the worker make a call."""
+        number = next(self._numbers)
+        try:
+            self._send("call", number, name, body, extras)
+        except (TypeError, ValueError, OverflowError) as error:
+            return 422, {"detail": str(error)}
+        answer = self._calls[number] = asyncio.get_running_loop().create_future()
+        try:
+            return await answer
+        finally:
+            if self._calls.pop(number, None) is not None:
+                self._send("give up", number)
+
+    def receive(self, token: int, number: int | None, content: Any) -> None:
+        """Handle an answer or a notice, unless it is for an earlier run."""
+        if self._workflow is None or token != self._workflow.context.lease_token:
+            return
+        if number is None:
+            self._workflow.notify(content)
+        elif (answer := self._calls.pop(number, None)) is not None and not answer.done():
+            answer.set_result(content)

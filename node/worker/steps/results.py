@@ -1,0 +1,116 @@
+"""Converts the results of steps, and the data of signals, to their annotated types.
+
+It is stricter than `Annotation`, which lets any value pass for one of JSON's types: a signal with
+`{"approved": false}` must not pass for a `bool`, and be true.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from functools import lru_cache, partial
+from types import FunctionType, MethodType, NoneType, UnionType
+from typing import Any, Union, get_args, get_origin
+
+from quorate.gateway.wire.annotations import Annotation, Misfit, annotations_of, shown
+
+_CACHED_MAX = 4_096
+_SCALARS = (bool, int, float, str, NoneType)
+
+
+class ResultType:
+    """An annotated type. Unless it *is_exact*, the items of JSON's containers are not checked."""
+
+    def __init__(self, annotation: Annotation, *, is_exact: bool = False) -> None:
+        self._annotation = annotation
+        self._hint = annotation.hint
+        self._is_exact = is_exact
+        self._is_open = self._hint in (Any, inspect.Parameter.empty) or (
+            self._hint is NoneType and not is_exact
+        )
+        self._fitting: set[type] = set()  # The classes whose values have passed the check.
+
+    def read(self, value: Any) -> Any:
+        """Convert a plain value. Raises `Misfit` if it does not fit."""
+        if self._is_open or type(value) is self._hint:
+            return value
+        converted = self._annotation.read(value)
+        if type(converted) not in self._fitting:
+            if not self._fits(converted, self._hint):
+                raise Misfit(f"must be {self._annotation!r}, not {shown(value)}")
+            if not self._is_exact:
+                self._fitting.add(type(converted))
+        return converted
+
+    def _fits(self, value: Any, hint: Any) -> bool:
+        kind, arguments = get_origin(hint) or hint, get_args(hint)
+        if kind in (Union, UnionType):
+            return any(self._fits(value, each) for each in arguments)
+        if kind is float or (kind is int and not self._is_exact):
+            return isinstance(value, int | float)
+        if kind not in (*_SCALARS, list, dict):
+            return True
+        if not isinstance(value, kind):
+            return False
+        if not (arguments and self._is_exact):
+            return True
+        items = value.values() if kind is dict else value
+        return all(self._fits(each, arguments[-1]) for each in items)
+
+
+ANYTHING = ResultType(Annotation(Any, owner="a step"))
+
+# By module and annotation, because a handler may define its functions anew in each run.
+_of_functions: dict[tuple[str, object], ResultType] = {}
+
+
+def of_function(function: Callable[..., Any]) -> ResultType:
+    """The return annotation of any callable."""
+    if type(function) not in (FunctionType, MethodType):
+        return _of_object(function)
+    try:
+        key = (function.__module__, function.__annotations__.get("return", Any))
+        found = _of_functions.get(key)
+    except (AttributeError, NameError, TypeError):  # It cannot be evaluated, or has no hash.
+        return _evaluated(function)
+    if found is None:
+        if len(_of_functions) >= _CACHED_MAX:
+            _of_functions.clear()
+        found = _of_functions[key] = _evaluated(function)
+    return found
+
+
+@lru_cache(maxsize=_CACHED_MAX)
+def of_annotation(annotation: Annotation | None) -> ResultType:
+    """The type of a submission's result."""
+    return ANYTHING if annotation is None else ResultType(annotation)
+
+
+def of_hint(hint: Any) -> ResultType:
+    """The type of a signal's data."""
+    try:
+        return _of_hint(hint)
+    except TypeError:  # It has no hash.
+        return _of_hint.__wrapped__(hint)
+
+
+@lru_cache(maxsize=_CACHED_MAX)
+def _of_hint(hint: Any) -> ResultType:
+    annotation = Annotation(NoneType if hint is None else hint, owner="a step", is_result=True)
+    return ResultType(annotation, is_exact=True)
+
+
+def _of_object(function: Callable[..., Any]) -> ResultType:
+    if isinstance(function, partial):
+        return of_function(function.func)
+    if isinstance(function, type):
+        return of_hint(function)
+    inner = getattr(function, "__wrapped__", type(function).__call__)
+    return of_function(inner) if type(inner) in (FunctionType, MethodType) else ANYTHING
+
+
+def _evaluated(function: Callable[..., Any]) -> ResultType:
+    try:
+        return ResultType(annotations_of(function.__qualname__, function, ())["return"])
+    except (AttributeError, ValueError):  # It wraps something that has no signature.
+        return ANYTHING

@@ -1,0 +1,60 @@
+"""`Step`: what a handler waits for. `kinds.py` has its subclasses."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Generator
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from quorate.node.worker.steps.workflow import Workflow
+
+R_co = TypeVar("R_co", covariant=True)
+
+
+class Step(Coroutine[Any, Any, R_co]):
+    """A step of a workflow. It starts when it is first waited for, and ends once.
+
+    Attributes:
+        name: the full name, such as `reserve#1`.
+    """
+
+    __slots__ = ("name", "workflow")
+
+    name: str
+    workflow: Workflow
+
+    def result(self) -> R_co:
+        """Wait for the step in a plain handler. An async handler awaits it instead.
+
+        Raises:
+            StepFailed: the step has failed or was cancelled.
+            asyncio.CancelledError: the task is cancelled, or this run is over.
+        """
+        raise NotImplementedError
+
+    def __await__(self) -> Generator[Any, None, R_co]:
+        raise NotImplementedError
+
+    def __repr__(self) -> str:
+        return f"<step {self.name}>"
+
+    # `create_task` accepts only coroutines. Unlike those, a step may be given to several tasks.
+
+    def send(self, value: None, /) -> Any:
+        """Continue the wait of the current asyncio task."""
+        return self._resume("send", value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the wait of the current asyncio task."""
+        return self._resume("throw", *error)
+
+    def close(self) -> None:
+        """Do nothing: the end of the run ends all waits."""
+
+    def _resume(self, method: str, *arguments: Any) -> Any:
+        waits, task = self.workflow.waits_of_tasks, asyncio.current_task()
+        waiting = waits.pop(task, None) or self.__await__()
+        awaited = getattr(waiting, method)(*arguments)
+        waits[task] = waiting
+        return awaited

@@ -1,0 +1,216 @@
+"""Creates the steps of one run, for the methods of `Context`. Subclasses wait for them."""
+
+from __future__ import annotations
+
+import hashlib
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Generator, Iterable, Sequence
+from datetime import datetime
+from functools import cached_property
+from types import FunctionType
+from typing import Any, NoReturn
+
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
+from quorate.gateway.client.before_submit import prepared
+from quorate.gateway.client.submissions import Submission, Submittable, check_data
+from quorate.gateway.schema import timestamps
+from quorate.gateway.wire.annotations import shown
+from quorate.node.worker.actions import Object
+from quorate.node.worker.context import Context, GiveUp
+from quorate.node.worker.retry import SECONDS_MAX
+from quorate.node.worker.steps import results
+from quorate.node.worker.steps.branches import Branches, Owner
+from quorate.node.worker.steps.functions import running_step
+from quorate.node.worker.steps.kinds import All, First, Group, Part, Signal, Single
+from quorate.node.worker.steps.replay import Replay
+from quorate.node.worker.steps.step import Step
+from quorate.node.worker.tasks import Handler, kept_with_size
+
+_NOT_FOR_CHILDREN = ("id", "idempotency_key", "unique", "unique_key", "key_on_failure")
+
+
+class Workflow(ABC):
+    """The steps of one run. Any thread may use it."""
+
+    def __init__(
+        self, context: Context, replay: Replay, root: Owner | None, depends_on: Sequence[str] = ()
+    ) -> None:
+        self.context = context
+        self.replay = replay
+        self.waits_of_tasks: dict[object, Generator[Any, None, Any]] = {}
+        self._lock = threading.RLock()
+        self._branches = Branches(root)
+        self._depends_on = depends_on
+        self._unwaited: dict[Part, None] = {}
+
+    @abstractmethod
+    def wait(self, step: Part) -> Generator[Any, None, Any]:
+        """Await *step*."""
+
+    @abstractmethod
+    def block(self, step: Part) -> Any:
+        """Wait for *step* on this thread."""
+
+    @abstractmethod
+    def restart(self, checkpoint: Any) -> NoReturn:
+        """End the run, and discard its steps."""
+
+    @abstractmethod
+    def _reject(self, mistake: GiveUp) -> NoReturn:
+        """Fail the task because of a mistake in the handler's code."""
+
+    def step(self, name: str, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Part:
+        """Create the step of a function or a child."""
+        # Look at the class, because a mock has every attribute.
+        if type(work) is not FunctionType and (
+            type(work) is Submission or hasattr(type(work), "submission")
+        ):
+            step = self._child(name, work, args, kwargs)
+        elif callable(work):
+            step = Single(self, self._number(name), "function", results.of_function(work))
+        else:
+            self._number(name)  # A missing name is the likelier mistake.
+            raise TypeError(
+                f"step {name!r} needs a function, a @task handler or a Submission, not"
+                f" {shown(work)}: pass the function and its arguments, without calling it"
+            )
+        step.call = (work, args, kwargs)
+        self._unwaited[step] = None
+        return step
+
+    def sleep(self, name: str, duration: object) -> Part:
+        """Create a sleep."""
+        step = self._sleep(self._number(name), duration)
+        self._unwaited[step] = None
+        return step
+
+    def signal(self, name: str, annotation: Any, timeout: object) -> Part:
+        """Create a wait for a signal."""
+        if isinstance(timestamps.in_seconds(annotation), (int, float)):
+            raise TypeError(f"signal {name!r} got {annotation!r} as its type: write timeout=…")
+        timeout_name = self._number(name, "timeout:")
+        sleep = None if timeout is None else self._sleep(timeout_name, timeout)
+        step = Signal(self, name, results.of_hint(annotation), sleep)
+        self._unwaited[step] = None
+        return step
+
+    def all(self, steps: Iterable[Step[Any]]) -> Part:
+        """Create a wait for all *steps*."""
+        return self._group(All, steps)
+
+    def first(self, steps: Sequence[Step[Any]]) -> Part:
+        """Create a race."""
+        if not steps:
+            raise ValueError("context.first needs at least one step")
+        race = self._group(First, steps)
+        for each in race.singles():
+            each.is_racing = True
+        return race
+
+    @cached_property
+    def dependencies(self) -> Sequence[Part]:
+        """The steps of the task's dependencies."""
+        return tuple(Single(self, DEPENDENCY_PREFIX + each, "task") for each in self._depends_on)
+
+    @property
+    def calling_step(self) -> Single | None:
+        """The step of this run whose function is calling, if any."""
+        step = running_step.get()
+        return step if step is not None and step.workflow is self else None
+
+    def step_key(self) -> str:
+        """The key of the step whose function is calling."""
+        if (step := self.calling_step) is None:
+            raise RuntimeError("context.step_key exists only inside the function of a step")
+        journal = self.replay.journal
+        discarded = journal.discarded.get(step.name, 0)
+        text = f"{self.context.task_id}\n{journal.restarts}\n{step.name}\n{discarded}"
+        return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+    def _number(self, name: str, prefix: str = "") -> str:
+        if running_step.get() is not None:
+            self._check_caller(name)
+        with self._lock:
+            try:
+                return self._branches.number(name, self._branches.current(), prefix)
+            except GiveUp as mistake:
+                self._reject(mistake)
+
+    def _check_caller(self, name: str) -> None:
+        if (outer := self.calling_step) is not None:
+            mistake = (
+                f"the function of step {outer.name!r} uses the step {name!r}, which a replay would"
+                " skip: call the function directly, or make it a @task handler"
+            )
+            self._reject(GiveUp(mistake))
+
+    def _sleep(self, name: str, duration: object) -> Single:
+        step = Single(self, name, "sleep")
+        if name not in self.replay.saved:
+            step.request = _sleep_fields(name, duration)
+        return step
+
+    def _child(
+        self,
+        name: str,
+        work: Submittable[..., Any] | Submission[Any],
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+    ) -> Single:
+        if isinstance(work, Handler):
+            returns = results.of_function(work.function)
+        elif not isinstance(work, Submission):
+            return self._child(name, work.submission(*args, **kwargs), (), {})
+        elif args or kwargs:
+            raise TypeError(f"step {name!r} has a Submission, which takes no further arguments")
+        else:
+            returns = results.of_annotation(work.returns)
+        step = Single(self, self._number(name), "task", returns)
+        if step.name not in self.replay.saved:
+            submission = work.submission(*args, **kwargs) if isinstance(work, Handler) else work
+            step.request, step.request_bytes = _child_fields(step.name, submission)
+        return step
+
+    def _group(self, kind: type[Group], steps: Iterable[Step[Any]]) -> Part:
+        members = []
+        for each in steps:
+            if not isinstance(each, Part) or each.workflow is not self:
+                call = f"context.{kind.__name__.lower()}"
+                raise TypeError(f"{call} takes steps of this context, not {shown(each)}")
+            if kind is First and each.has_lost:
+                mistake = f"step {each.name!r} has lost a race, which cancels it: create a new step"
+                self._reject(GiveUp(mistake))
+            self._unwaited.pop(each, None)
+            members.append(each)
+        group = kind(self, members)
+        self._unwaited[group] = None
+        return group
+
+
+def _sleep_fields(name: str, duration: object) -> Object:
+    if isinstance(duration, datetime):
+        return {"until": timestamps.of_caller(duration)}
+    seconds = timestamps.in_seconds(duration)
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(
+            f"step {name!r} needs seconds, a timedelta or a datetime, not {shown(duration)}"
+        )
+    if not seconds <= SECONDS_MAX:  # This is true for NaN too.
+        raise ValueError(f"step {name!r} may last {SECONDS_MAX:,} seconds, not {duration!r}")
+    return {"sleep": max(seconds, 0)}
+
+
+def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
+    for option in _NOT_FOR_CHILDREN:
+        if submission.options.get(option) is not None:
+            raise ValueError(f"step {name!r} is a child, which cannot have the option {option!r}")
+    body = prepared(submission).body()
+    for option in _NOT_FOR_CHILDREN:  # `body` adds an id, and `before_submit` may add the others.
+        body.pop(option, None)
+    try:
+        body["data"], size = kept_with_size(body["data"])
+    except TypeError:
+        check_data([submission])
+        raise
+    return {"task": body}, size

@@ -1,0 +1,73 @@
+"""Workflows with plain handlers, which run on threads and in processes."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from threading import get_ident
+
+from quorate import Context, GiveUp, StepFailed, task
+from tests.node.worker.steps.trail import note, noted
+
+
+@task("double")
+async def double(number: int) -> int:
+    return 2 * number
+
+
+async def triple(number: int) -> int:
+    return 3 * number
+
+
+@task("everything", process=True)
+def everything(context: Context, trail: str) -> list:
+    try:
+        context.step("boot", note, trail, "boot").result()
+        numbers = context.all(
+            [context.step("n", double, 1), context.step("n", triple, 1), context.step("n", abs, -4)]
+        ).result()
+        winner = context.first(context.signal("go", str), context.sleep("late", 60)).result()
+        thread = get_ident()
+        is_own_thread = context.step("use", lambda: get_ident() == thread).result()
+        return [numbers, winner.result(), is_own_thread]
+    finally:
+        context.step("stop", note, trail, "stop").result()
+
+
+@task("saga", process=True)
+def saga(context: Context, trail: str, how: str) -> None:
+    def charge():
+        note(trail, "charge")
+        if how == "hangs":
+            context.cancelled.wait(30)
+        elif how == "declined":
+            raise GiveUp("declined") if noted(trail).count("charge") == 2 else OSError("offline")
+
+    try:
+        context.step("charge", charge).result()
+        context.sleep("rest", 60).result()
+    except (StepFailed, asyncio.CancelledError):
+        context.step("undo", double, 0).result()
+        context.step("release", lambda: note(trail, f"release:{context.is_cancelled}")).result()
+        raise
+
+
+@task("counter", process=True)
+def counter(context: Context) -> list:
+    keys = [
+        *(context.last_checkpoint or []),
+        context.step("key", lambda: context.step_key).result(),
+    ]
+    if len(keys) < 3:
+        context.restart(keys)
+    return [len(set(keys)), *context.all(context.dependencies).result()]
+
+
+@task("threads", process=True)
+def threads(context: Context) -> list:
+    def branch(name):
+        context.sleep(f"rest {name}", 60).result()
+        return context.step(f"upper {name}", name.upper).result()
+
+    with ThreadPoolExecutor(2) as pool:
+        return list(pool.map(branch, "ab"))
