@@ -174,6 +174,7 @@ def tables_bytes(own: Steps) -> int:
     """Size of a task's record of steps, without the steps themselves."""
     size = STEPS_BYTES + READER_BYTES * len(own.readers) + names_bytes(own.discarded)
     size += names_bytes(own.signal_counts) + names_bytes(own.signal_ids)
+    size += names_bytes(own.former_children)
     return size if own.wait is None else size + own.wait.memory
 
 

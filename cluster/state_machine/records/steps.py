@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from mypy_extensions import mypyc_attr
@@ -86,6 +87,11 @@ class Step:
         return f"Step({self.name!r}, {self.status}, {self.position}, {self.outcome})"
 
 
+def children_of(steps: Iterable[Step]) -> list[str]:
+    """The ids of the children that these steps have created."""
+    return [step.task_id for step in steps if step.task_id and not step.is_dependency]
+
+
 @mypyc_attr(acyclic=True)
 class Wait:
     """What a blocked task waits for: all steps of one of several lists."""
@@ -119,6 +125,7 @@ class Steps:
         "ended",
         "epoch",
         "failed",
+        "former_children",
         "has_restarted_cancelled",
         "horizon",
         "memory",
@@ -147,6 +154,8 @@ class Steps:
         self.wait: Wait | None = None
         self.restarts = 0
         self.discarded: dict[str, int] | None = None  # See `StepPage`.
+        # The children of discarded steps that were unfinished then. `force` must still find them.
+        self.former_children: tuple[str, ...] = ()
         self.signal_counts: dict[str, int] | None = None  # By the signal's name.
         self.signal_ids: dict[str, str] | None = None  # The name of each one's step, oldest first.
         # The workers that keep a copy of the steps: the id of each, and its `StepCursor.change`.

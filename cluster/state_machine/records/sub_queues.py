@@ -282,7 +282,7 @@ def started_first(chosen: SubQueue, found: list[SubQueue]) -> SubQueue:
     """
     if chosen.partition.started_priority is not None:
         return chosen
-    started = [each for each in found if _may_replace(each, chosen)]
+    started = [each for each in found if _may_replace(each, chosen) and _has_turn(each, found)]
     return min(started, key=by_sort_key, default=chosen)
 
 
@@ -292,9 +292,18 @@ def _may_replace(started: SubQueue, chosen: SubQueue) -> bool:
     assert other is not None, "a sub-queue that is ready to be served must have a task"
     if started.partition.started_priority != other.spec.priority:
         return False
-    if started.queue is chosen.queue:  # Tenants of equal rank have the same right to this turn.
-        return started.order - one.sort_key == chosen.order - other.sort_key
+    if started.queue is chosen.queue:
+        return True
     return not chosen.queue.shares.weighted and one.spec.tenant == other.spec.tenant
+
+
+def _has_turn(sub_queue: SubQueue, found: list[SubQueue]) -> bool:
+    """Whether no other tenant comes first in its queue. Those of equal rank have equal rights."""
+    return all(_rank(sub_queue) <= _rank(each) for each in found if each.queue is sub_queue.queue)
+
+
+def _rank(sub_queue: SubQueue) -> int:
+    return sub_queue.order - (sub_queue.sort_key or 0)
 
 
 def _by_weight(sub_queue: SubQueue) -> tuple[int, int, int]:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
-from quorate.cluster.state_machine.records.steps import Step
+from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.records.workflows import Cancellation
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -88,15 +86,14 @@ def cancel_open_steps(state: State, task: Task) -> None:
         return
     steps.spend(state, len(own.by_name))
     still_open = own.open_steps()
-    cancel_children(state, task, still_open, force=False)
+    cancel_children(state, task, children_of(still_open), force=False)
     for step in still_open:
         if step.owner is not None:
             steps.end(state, task, step, StepStatus.CANCELLED)
 
 
-def cancel_children(state: State, task: Task, among: Iterable[Step], *, force: bool) -> None:
-    """Have the children of these steps cancelled, as fast as the work budget allows."""
-    children = [step.task_id for step in among if step.task_id and not step.is_dependency]
+def cancel_children(state: State, task: Task, children: list[str], *, force: bool) -> None:
+    """Have these children cancelled, as fast as the work budget allows."""
     if children:
         cancellation = Cancellation(task.spec.namespace, task.id, force, children)
         state.workflows.cancellations.append(cancellation)
@@ -106,9 +103,10 @@ def force(state: State, task: Task) -> None:
     """End a task and its descendants without running their handlers again."""
     if task.spec.has_steps:
         # Even a child that has ended may have descendants that are undoing their work.
-        own = steps.of(state, task).by_name
-        steps.spend(state, len(own))
-        cancel_children(state, task, own.values(), force=True)
+        own = steps.of(state, task)
+        steps.spend(state, len(own.by_name))
+        children = [*own.former_children, *children_of(own.by_name.values())]
+        cancel_children(state, task, children, force=True)
     if not task.status.is_final:
         abort(state, task, TaskStatus.CANCELLED, None)
 

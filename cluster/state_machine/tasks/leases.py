@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import StepPage
 from quorate.cluster.state_machine.tasks import durations, step_pages, transitions
 
 # The first state machine version that passes a task's progress on to its next run.
@@ -186,9 +187,16 @@ def free_slots_of(worker: Worker) -> int:
 def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
     tasks = state.namespaces[worker.namespace].tasks
-    return tuple(
-        [lease_of(state, tasks[task_id], token) for token, task_id in newer(worker, above)]
-    )
+    held = []
+    steps_left = step_pages.LEASES_STEPS_MAX
+    for token, task_id in newer(worker, above):
+        task = tasks[task_id]
+        page = None
+        if task.run is not None and task.run.steps is not None:
+            page = step_pages.page_for(state, task, task.run.steps, worker.id, steps_left)
+            steps_left -= len(page.steps)
+        held.append(lease_of(task, token, page))
+    return tuple(held)
 
 
 def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
@@ -205,7 +213,7 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
     return found
 
 
-def lease_of(state: State, task: Task, token: int) -> Lease:
+def lease_of(task: Task, token: int, steps: StepPage | None) -> Lease:
     """Everything the worker needs to run *task*."""
     spec = task.spec
     extras = task.extras or NO_EXTRAS
@@ -234,7 +242,7 @@ def lease_of(state: State, task: Task, token: int) -> Lease:
         spec.policy.max_attempts,
         spec.tenant,
         extras.key,
-        None if run.steps is None else step_pages.page_for(state, task, run.steps, run.worker_id),
+        steps,
         extras.depends_on,
     )
     return _new(Lease, values)

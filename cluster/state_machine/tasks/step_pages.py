@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.step_values import StepCursor, StepKind, Step
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
+LEASES_STEPS_MAX: Final = 5_000  # For all leases of one answer. The others get empty first pages.
 
 _NO_OUTCOME: Final = StepOutcome()
 _NO_RUN: Final = Run()
@@ -43,13 +44,13 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
     )
 
 
-def page_for(state: State, task: Task, own: Steps, worker_id: str | None) -> StepPage:
+def page_for(state: State, task: Task, own: Steps, worker_id: str | None, limit: int) -> StepPage:
     """The first page of the steps that a worker does not keep already."""
     after = None
     for reader, change in own.readers:
         if reader == worker_id:
             after = StepCursor(own.epoch, change)
-    return page_after(state, task, after, LEASE_STEPS_MAX)
+    return page_after(state, task, after, min(limit, LEASE_STEPS_MAX))
 
 
 def _collect(state: State, own: Steps, change: int, limit: int, views: list[StepView]) -> int:

@@ -11,7 +11,7 @@ from typing import Final
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import FINAL, SCHEDULED
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait, children_of
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import SharedOutcome
 from quorate.cluster.state_machine.state import State
@@ -87,14 +87,17 @@ def announce(state: State, task: Task, step: Step) -> None:
 def discard(state: State, task: Task, discarded: list[Step]) -> None:
     """Remove steps. Readers must then start from the beginning."""
     own = of(state, task)
-    spend(state, len(own.by_name))
+    spend(state, len(own.by_name) + len(own.former_children))
     for step in discarded:
         state.workflows.unwatch(step)
         _count(state, task, own, step, -1)
         del own.by_name[step.name]
-    readers = len(own.readers)
+    before = sizes.READER_BYTES * len(own.readers) + sizes.names_bytes(own.former_children)
+    ids = [*own.former_children, *children_of(discarded)]
+    children = [state.task(task.spec.namespace, each) for each in ids]
+    own.former_children = tuple([each.id for each in children if each and each.status not in FINAL])
     own.renumber(state.now.index)
-    grow(state, task, own, -sizes.READER_BYTES * readers)
+    grow(state, task, own, sizes.names_bytes(own.former_children) - before)
 
 
 def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:

@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import FAILED, PAYLOAD_BYTES_MAX, due_key
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
+from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
@@ -198,5 +198,5 @@ def _cancel(state: State, task: Task, names: list[str]) -> int:
             steps.end(state, task, step, StepStatus.CANCELLED)
             steps.announce(state, task, step)
             cancelled.append(step)
-    cancellation.cancel_children(state, task, cancelled, force=False)
+    cancellation.cancel_children(state, task, children_of(cancelled), force=False)
     return len(cancelled)

@@ -37,7 +37,7 @@ from quorate.cluster.state_machine.workflows import endings, invariants
 _FREED_A_STEP: Final = 1_000
 _OF_STEPS: Final = (
     "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
-    "discarded", "signal_counts", "signal_ids",
+    "discarded", "signal_counts", "signal_ids", "former_children",
 )  # fmt: skip
 _OF_STEP: Final = (
     "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",

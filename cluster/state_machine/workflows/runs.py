@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PAYLOAD_BYTES_MAX, PENDING, TaskStatus
 from quorate.cluster.state_machine.new_task import with_steps
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.steps import Steps
+from quorate.cluster.state_machine.records.steps import Steps, children_of
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
@@ -181,7 +181,7 @@ def _note_reader(
 
 def _start_over(state: State, task: Task, own: Steps, read: dict[str, int]) -> None:
     """Keep the dependencies, a cancellation and the unread signals, which get new numbers."""
-    cancellation.cancel_children(state, task, own.open_steps(), force=False)
+    cancellation.cancel_children(state, task, children_of(own.open_steps()), force=False)
     lost, unread = [], []
     for step in own.by_name.values():
         name, _, number = step.name.removeprefix(SIGNAL_PREFIX).rpartition("#")
