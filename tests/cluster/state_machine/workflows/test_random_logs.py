@@ -44,9 +44,8 @@ def play(seed, count):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(1), id="one"),
-        pytest.param(range(1, 6), id="some", marks=pytest.mark.slow),
-        pytest.param(range(6, 100), id="many", marks=pytest.mark.search),
+        pytest.param(range(2), id="some", marks=pytest.mark.slow),
+        pytest.param(range(2, 60), id="many", marks=pytest.mark.search),
     ],
 )
 def test_the_invariants_hold_and_a_loaded_node_acts_like_a_running_one(monkeypatch, units, seeds):

@@ -1,0 +1,168 @@
+"""A driver for workflows. Each task has its id as its type, so a test chooses which one runs."""
+
+import pytest
+
+from quorate.cluster.state_machine.invariants import check
+from quorate.cluster.state_machine.new_task import NewTask, Policy
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
+from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.workflows.commands import (
+    AddSteps,
+    NewStep,
+    Restart,
+    Signal,
+    Suspend,
+)
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+
+LEASE_MS = 3_600_000
+JSON = "application/json"
+
+
+def new(task_id, **options):
+    policy = Policy(**{name: options.pop(name) for name in Policy._fields if name in options})
+    return NewTask.of(task_id, options.pop("type", task_id), b"{}", JSON, policy=policy, **options)
+
+
+def saved(name, result=b"1"):
+    return NewStep(name, result)
+
+
+def failed(name):
+    return NewStep(name, error="gave up")
+
+
+def sleep(name, ms=1_000):
+    return NewStep(name, sleep_ms=ms)
+
+
+class WorkflowDriver(FlowDriver):
+    """Acts as the clients and workers of tasks with steps."""
+
+    def __init__(self, version=NEWEST_VERSION):
+        super().__init__(version)
+        self.do(BeginTerm("n1", lease_ms=LEASE_MS))
+
+    def put(self, task_id, **options):
+        return self.do(Submit((new(task_id, **options),)))
+
+    def start(self, task_id, **options):
+        """Lease a task, which is submitted if it is new, to a worker that takes no other."""
+        if self.find(task_id) is None:
+            self.put(task_id, **options)
+        task, name = self.task(task_id), f"w{self.index}"
+        worker = Register(name, name, (task.queue,), (task.type,), (), 1, "n1", runs_steps=True)
+        self.entry(worker, Offer(name, 1, 1, is_standing=False))
+        (lease,) = self.leases(name)
+        assert lease.task_id == task_id
+        return lease
+
+    def add(self, task_id, *steps, **fields):
+        """Add steps. A `NewTask` becomes the child of a step that is named after its type."""
+        news, children = [], []
+        for step in steps:
+            if isinstance(step, NewTask):
+                news.append(NewStep(step.spec.type, task=len(children)))
+                children.append(step)
+            else:
+                news.append(step)
+        token = self.token(task_id)
+        return self.do(AddSteps(task_id, token, tuple(news), tuple(children), JSON, **fields))
+
+    def suspend(self, task_id, *lists, cursor=None):
+        """Each of *lists* has names that are separated by spaces."""
+        until = tuple(tuple(names.split()) for names in lists)
+        return self.do(Suspend(task_id, self.token(task_id), until, cursor))
+
+    def block(self, task_id, *steps, **options):
+        """Run a task that adds *steps*, and waits for all its steps."""
+        self.start(task_id, **options)
+        self.add(task_id, *steps)
+        return self.suspend(task_id, " ".join(self.steps(task_id)))
+
+    def restart(self, task_id, checkpoint=None, **read):
+        return self.do(Restart(task_id, self.token(task_id), checkpoint, JSON, tuple(read.items())))
+
+    def signal(self, task_id, name="go", payload=b"1", signal_id=None):
+        return self.do(Signal(task_id, name, payload, JSON, signal_id))
+
+    def succeed(self, task_id, result=b"1", **options):
+        return self.do(Complete(task_id, self.start(task_id, **options).token, result, JSON))
+
+    def give_up(self, task_id, **options):
+        return self.fail(task_id, self.start(task_id, **options).token, retry=False)
+
+    def stop(self, task_id):
+        """End a run as a handler does that has obeyed a request to cancel."""
+        return self.do(Fail(task_id, self.token(task_id), "", is_cancelled=True))
+
+    def act(self, action, **wanted):
+        return self.do(ActOnTasks(f"o{self.index}", OperationKind(action), TaskFilter(**wanted)))
+
+    def crash(self, task_id, times=1):
+        for _ in range(times):
+            self.start(task_id)
+            self.after(LEASE_MS)
+
+    def reload(self):
+        self.machine = copy_of(self.machine)
+
+    def page(self, task_id, after=None, **fields):
+        return self.machine.answer(GetSteps(task_id, after, **fields))
+
+    def steps(self, task_id):
+        """The steps by name, in the order of adding."""
+        return {step.name: step for step in sorted(self.page(task_id).steps, key=lambda s: s.added)}
+
+    def ends(self, task_id):
+        return {name: step.status for name, step in self.steps(task_id).items()}
+
+    def statuses(self, *ids):
+        return [self.status(task_id) for task_id in ids]
+
+    def listed(self, **wanted):
+        return self.machine.answer(ListTasks(TaskFilter(**wanted), 1_000)).tasks[::-1]
+
+    def is_idle(self):
+        """Whether the leader has no reason to write an entry now."""
+        times = zip(self.machine.next_deadline(), (self.cluster_ms, self.wall_ms), strict=True)
+        return all(due_ms is None or due_ms > now_ms for due_ms, now_ms in times)
+
+    def settle(self):
+        while not self.is_idle():
+            self.after(0)
+
+
+class LargeDriver(WorkflowDriver):
+    """Checks no invariants, which takes too long for many tasks. Notes the largest entry."""
+
+    events_max = 0
+
+    def entry(self, *commands):
+        self.index += 1
+        times = {"cluster_time_ms": self.cluster_ms, "wall_time_ms": self.wall_ms}
+        applied = self.machine.apply_entry(commands, index=self.index, term=1, **times)
+        self.events = applied.events
+        self.events_max = max(self.events_max, len(applied.events))
+        return applied
+
+
+@pytest.fixture
+def driver():
+    driver = WorkflowDriver()
+    yield driver
+    driver.reload()  # Whatever state a test has reached, a snapshot keeps it.
+
+
+@pytest.fixture
+def large():
+    driver = LargeDriver()
+    yield driver
+    assert check(driver.machine) == []

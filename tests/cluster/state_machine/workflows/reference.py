@@ -1,0 +1,179 @@
+"""The rules of workflows, as simply as they can be written. It imports nothing from the product.
+
+It has no indexes, counters or budgets: `settle` scans everything until nothing changes.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+ENDED = ("completed", "failed", "cancelled")
+
+
+@dataclass(eq=False)
+class Step:
+    kind: str
+    status: str = "open"
+    result: bytes | None = None
+    until_ms: int | None = None
+    task: Task | None = None
+    is_handled: bool = False  # Whether the handler has added a step since this one ended.
+
+
+@dataclass(eq=False)
+class Task:
+    id: str
+    status: str = "pending"
+    result: bytes | None = None
+    parent: Task | None = None
+    dependencies: tuple[Task, ...] = ()
+    runs_anyway: bool = False
+    steps: dict[str, Step] = field(default_factory=dict)
+    former_children: tuple = ()  # Those that were unfinished when steps were last discarded.
+    until: tuple = ()
+    signal_ids: set = field(default_factory=set)
+    has_steps: bool = False
+    is_asked_to_stop: bool = False
+    is_deleted: bool = False
+
+    def open_steps(self):
+        return {name: step for name, step in self.steps.items() if step.status == "open"}
+
+    def signals(self):
+        return [step for step in self.steps.values() if step.kind == "signal"]
+
+    def has_ended(self, name):
+        return name in self.steps and self.steps[name].status != "open"
+
+
+class Reference:
+    """All tasks, including deleted ones. All signals have the name `go`."""
+
+    def __init__(self):
+        self.tasks = {}
+
+    def submit(self, task_id, dependencies, *, runs_anyway):
+        task = self.tasks[task_id] = Task(
+            task_id, dependencies=dependencies, runs_anyway=runs_anyway
+        )
+        self._begin(task)
+
+    def signal(self, task, payload):
+        """The payload is also the signal's id."""
+        if task.status not in ENDED and payload not in task.signal_ids:
+            task.signal_ids.add(payload)
+            task.steps[f"signal:go#{len(task.signals()) + 1}"] = Step(
+                "signal", "completed", payload
+            )
+
+    def add(self, task, steps):
+        """Add the steps of a handler that has seen all earlier ones."""
+        assert not steps.keys() & task.steps.keys(), "a step that was saved has run again"
+        task.has_steps = True
+        for step in task.steps.values():
+            step.is_handled = step.status != "open"
+        task.steps |= steps
+        self.tasks |= {step.task.id: step.task for step in steps.values() if step.task}
+
+    def abandon(self, task, names):
+        for name in names:
+            step = task.steps[name]
+            step.status = "cancelled"
+            if step.task:
+                self.cancel(step.task)
+
+    def suspend(self, task, until):
+        task.has_steps, task.status, task.until = True, "blocked", until
+
+    def restart(self, task, read):
+        self._note_children(task)
+        self._stop_steps(task)
+        names = {step: f"signal:go#{n}" for n, step in enumerate(task.signals()[read:], start=1)}
+        kept = [
+            pair for pair in task.steps.items() if pair[1] in names or pair[1].kind == "dependency"
+        ]
+        task.steps = {names.get(step, name): step for name, step in kept}
+        task.has_steps, task.status = True, "pending"
+
+    def interrupt(self, task):
+        """End a run without an outcome."""
+        task.status = "cancelled" if task.is_asked_to_stop and not task.has_steps else "pending"
+
+    def end(self, task, status, result=None):
+        task.status, task.result = status, result
+        self._stop_steps(task)
+
+    def cancel(self, task):
+        if task.status in ENDED or task.is_asked_to_stop:
+            return
+        if not task.has_steps and task.status != "processing":
+            self.end(task, "cancelled")
+            return
+        task.is_asked_to_stop = True
+        if task.has_steps:
+            task.steps["cancel"] = Step("cancel", "completed")
+            self._stop_steps(task)
+            task.until = (tuple(task.open_steps()),)
+
+    def force(self, task):
+        current = [step.task for step in task.steps.values()]
+        for child in self.tasks.values():
+            is_known = child in current or child in task.former_children
+            if child.parent is task and is_known and not child.is_deleted:
+                self.force(child)
+        if task.status not in ENDED:
+            self.end(task, "cancelled")
+
+    def delete(self, task):
+        if task.status != "processing":
+            task.is_deleted = True
+            self.end(task, "cancelled")
+
+    def retry(self, task, start):
+        if task.parent or task.status not in {"failed", "cancelled"}:
+            return
+        names = list(task.steps)
+        later = names[names.index(start) :] if start else []
+        for name in names:
+            step = task.steps[name]
+            is_setback = step.status != "completed" or step.kind == "cancel"
+            if step.kind != "signal" and (name in later or (is_setback and not step.is_handled)):
+                del task.steps[name]
+                self._note_children(task)
+        task.is_asked_to_stop = "cancel" in task.steps
+        self._begin(task)
+
+    def settle(self, now_ms):
+        while any(self._advance(task, now_ms) for task in self.tasks.values()):
+            pass
+
+    def _note_children(self, task):
+        children = [each for each in self.tasks.values() if each.parent is task]
+        task.former_children = tuple(each for each in children if each.status not in ENDED)
+
+    def _begin(self, task):
+        for each in task.dependencies:
+            task.steps.setdefault(f"dependency:{each.id}", Step("dependency", task=each))
+        task.status, task.until = "blocked", (tuple(task.open_steps()),)
+
+    def _stop_steps(self, task):
+        for step in task.open_steps().values():
+            if step.kind == "child":
+                self.cancel(step.task)
+            else:
+                step.status = "cancelled"
+
+    def _advance(self, task, now_ms):
+        before = task.status, len(task.open_steps())
+        is_doomed = False
+        for step in task.open_steps().values():
+            if step.task and step.task.status in ENDED:
+                step.status, step.result = step.task.status, step.task.result
+                is_doomed |= step.kind == "dependency" and step.status != "completed"
+            elif step.kind == "sleep" and step.until_ms <= now_ms:
+                step.status = "completed"
+        if is_doomed and not task.runs_anyway:
+            self.end(task, "cancelled")
+        if task.status == "blocked" and any(all(map(task.has_ended, each)) for each in task.until):
+            task.status = "pending"
+        return before != (task.status, len(task.open_steps()))
