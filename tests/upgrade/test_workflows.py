@@ -9,9 +9,13 @@ import pytest
 from quorate.gateway import Client, RequestRefused
 from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
-from tests.upgrade.released import REPOSITORY, program
+from tests.suites import others_in_search
+from tests.upgrade.released import RELEASES, REPOSITORY, program
 
 SAVED = {"name": "a#1", "result": 1}
+NEWEST_RELEASE_FIRST = pytest.mark.parametrize(
+    "release", others_in_search(*reversed(RELEASES)), indirect=True
+)
 
 
 async def leased(client, worker_id):
@@ -43,6 +47,7 @@ async def test_a_released_client_submits_lists_cancels_and_waits_for_workflows(
     assert seen == {"blocked": [2, 1], "ends": ["shipped", "cancelled"]}
 
 
+@NEWEST_RELEASE_FIRST
 async def test_a_released_worker_runs_children_and_dependants_but_not_their_parent(
     start_cluster, released_root
 ):
@@ -80,6 +85,7 @@ async def check_refusals(client, handle, token):
             await request()
 
 
+@NEWEST_RELEASE_FIRST
 async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_before(
     start_cluster, released_root
 ):

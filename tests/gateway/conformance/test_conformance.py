@@ -53,6 +53,10 @@ def described(url: str) -> dict[str, Any]:
     schedule["cron"] = {"enum": ["0 9 * * mon-fri", ["@hourly", "*/10 * * * * *"]]}
     schedule["timezone"] = {"enum": ["UTC", "Europe/Berlin"]}
     del schedule["ends_at"]  # `ends_at` must not be before `starts_at`, which a schema cannot say.
+    # Nor can it say which tasks and steps exist.
+    submission = document["components"]["schemas"]["Submission"]["properties"]
+    submission["depends_on"] = {"enum": [[]]}
+    del document["components"]["schemas"]["Retry"]["properties"]["from"]
     return document
 
 
