@@ -42,6 +42,7 @@ def iterating(
 
     @wraps(method)
     def call(wrapper: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        return wrapper._portal.iterate(method(wrapper._original, *args, **kwargs))
+        # As a generator, it keeps the client alive, which would close when it is freed.
+        yield from wrapper._portal.iterate(method(wrapper._original, *args, **kwargs))
 
     return call

@@ -214,3 +214,9 @@ def test_programs_with_gevent_may_have_several_clients(small_cluster: list[str])
     )
 
     assert (done.stdout, done.stderr) == ("of the second of the first\n", "")
+
+
+def test_an_iterator_keeps_a_temporary_client_open(quorate_cluster):
+    letters = BlockingClient(quorate_cluster.url).dead_letters()
+
+    assert list(letters) == []
