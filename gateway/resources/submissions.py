@@ -62,7 +62,7 @@ UNQUOTED_FROM = 3
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"')  # A string of RFC 8941, §3.3.3.
 _DIGEST_BYTES = 16  # Enough to rule out accidental collisions.
 
-REQUEST_DEPENDENCIES_MAX = 20_000  # Of all tasks, which one log entry has to add.
+REQUEST_DEPENDENCIES_MAX = 10_000  # Of all tasks, which one log entry has to add.
 
 TEMPLATES_MAX = 1_024
 TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exceed this size.

@@ -254,7 +254,7 @@ async def test_a_dependant_in_a_batch_is_leased_with_the_result_of_its_dependenc
     assert [(s["error"], s["result"]) for s in lease["steps"]["steps"]] == [("no", None), (None, 5)]
 
 
-@pytest.mark.parametrize(("count", "said"), [(1, "is not known"), (7_000, "the limit is 20,000")])
+@pytest.mark.parametrize(("count", "said"), [(1, "is not known"), (3_334, "the limit is 10,000")])
 async def test_unknown_or_too_many_dependencies_are_refused(http, count, said):
     tasks = [CHILD | {"depends_on": [new_id()] * count}] * 3
 
