@@ -37,13 +37,22 @@ def test_the_examples_run(quorate_cluster: MemoryCluster, shop: Any) -> None:
     with BlockingClient(quorate_cluster.url) as client:
         resized = client.submit(shop.resize, "a.png", 200)
         greeted = client.submit(shop.greet, "World")
-        counted = client.submit(shop.book, ["one two", "three"])
 
         assert resized.result(timeout=20) == "a.png is 200 pixels wide"
         assert greeted.result(timeout=20) == "Hello World"
-        assert counted.result(timeout=20) == 3
-        (published,) = client.tasks(type="publish")
-        assert client.handle(published["id"], shop.publish).result(timeout=20) == "3 words"
+
+
+def test_the_chain_the_group_and_the_chords_run(quorate_cluster: MemoryCluster, shop: Any) -> None:
+    chapters = ["one two", "three"]
+    with BlockingClient(quorate_cluster.url) as client:
+        handles = [
+            client.submit(shop.article, "one two"),
+            client.submit(shop.lengths, chapters),
+            client.submit(shop.book, chapters),
+            shop.submit_book(client, chapters),
+        ]
+
+        assert [each.result(timeout=20) for each in handles] == ["2 words", [2, 1], 3, 3]
 
 
 def test_the_example_of_retries_retries_and_gives_up(

@@ -3,18 +3,21 @@
 import base64
 import json
 import os
+import re
+import runpy
 import ssl
 import threading
 from datetime import datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
 import pytest
 import trustme
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from quorate import Context
+from quorate import Context, webhook
 from quorate.node.worker import webhooks
-from quorate.node.worker.webhooks import DeliveryFailed, webhook
+from quorate.node.worker.webhooks import DeliveryFailed
 
 OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
 
@@ -78,6 +81,24 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
     assert (stored["id"], stored["status"]) == (headers["webhook-id"], "completed")
     with pytest.raises(WebhookVerificationError):
         Webhook(b"another secret").verify(body, headers)
+
+
+def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path):
+    page = (Path(__file__).parents[3] / "docs/webhooks.md").read_text()
+    (tmp_path / "shop.py").write_text("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
+    monkeypatch.setenv("BILLING_URL", receiver.url)
+    monkeypatch.setenv("BILLING_SECRET", OLD)
+    shop = runpy.run_path(tmp_path / "shop.py")
+    quorate_cluster.serve(*map(shop.get, ("billing", "charge", "alert", "export", "refund")))
+
+    for name, *arguments in (("charge", 500), ("refund", 7), ("export",)):
+        shop[name].submit(*arguments)
+        quorate_cluster.run_until_idle(raise_failures=False)
+
+    charged, refunded = (shop["receive"](*request) for request in receiver.requests)
+    (alerted,) = quorate_cluster.submitted(shop["alert"])
+    assert (charged["result"], refunded) == ("charged 500 cents", {"refunded": 7})
+    assert alerted.result == "export has failed: OSError: the disk is full"
 
 
 def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receiver):
