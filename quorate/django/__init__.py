@@ -6,7 +6,8 @@ this package.
 """
 
 from quorate.django.backend import QuorateBackend
+from quorate.django.context import current_context
 from quorate.django.decorators import options, schedule
 from quorate.django.task import QuorateTask
 
-__all__ = ["QuorateBackend", "QuorateTask", "options", "schedule"]
+__all__ = ["QuorateBackend", "QuorateTask", "current_context", "options", "schedule"]

@@ -112,16 +112,23 @@ class QuorateBackend(BaseTaskBackend):
             NotCommitted: no node could accept the task, so it was not submitted.
             OutcomeUnknown: the task may have been submitted.
         """
-        self.validate_task(task)
-        data = normalize_json({"args": args, "kwargs": kwargs})
-        check_arguments(task, data["args"], data["kwargs"])
-        submission = submission_of(task, data, self.options)
+        submission = self.submission_of(task, args, kwargs)
         if (outbox := self.outbox) is not None:
             return self._add(outbox, task, submission)
-        stored = {**UNREAD, "data": data, **self.client.call("submit", prepared(submission).body())}
+        answer = self.client.call("submit", prepared(submission).body())
+        stored = {**UNREAD, "data": submission.data, **answer}
         result = result_of(stored, task, self._runs(stored))
         task_enqueued.send_robust(type(self), task_result=result)
         return result
+
+    def submission_of(
+        self, task: Task[..., Any], args: Iterable[Any], kwargs: Mapping[str, Any]
+    ) -> Submission[Any]:
+        """Check the options and the arguments, and return the task's submission."""
+        self.validate_task(task)
+        data = normalize_json({"args": args, "kwargs": kwargs})
+        check_arguments(task, data["args"], data["kwargs"])
+        return submission_of(task, data, self.options)
 
     def get_result(self, result_id: str) -> TaskResult[Any]:
         """Read a task.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from inspect import iscoroutinefunction
 from typing import Any
 
@@ -17,21 +18,40 @@ from django.utils.module_loading import autodiscover_modules
 
 from quorate.django.backend import QuorateBackend
 from quorate.django.interface import Task
+from quorate.django.results import as_call
 from quorate.django.runs import Run
 from quorate.django.task import options_of
 from quorate.node.worker.context import Context
+from quorate.node.worker.handlers import handlers_in
 from quorate.node.worker.middleware import middleware
+from quorate.node.worker.steps.functions import around_thread
 from quorate.node.worker.tasks import Handler
+from quorate.node.worker.webhooks import is_webhook
 
 PROCESSES = "quorate.django.processes"  # The module in which a handler's process finds it.
+
+
+class _TaskHandler(Handler[..., Any]):
+    """Also takes the data that `notify` submits, which becomes the task's only argument."""
+
+    def bind(self, payload: Any, argument: str | None = None) -> dict[str, Any]:
+        return super().bind(as_call(payload), argument)
 
 
 @middleware
 def own_connections(_context: Context) -> Iterator[None]:
     """Give each run its own connections, and close them afterwards, as Django does for a request.
 
-    A run inherits the context variables of the worker, and Django keeps its caches in them.
+    The same goes for each step that runs on a thread of its own.
     """
+    around_thread.set(_new_connections)
+    with _new_connections():
+        yield
+
+
+@contextmanager
+def _new_connections() -> Iterator[None]:
+    # Runs and steps inherit context variables, and Django keeps its caches in them.
     for alias in caches:
         # Deleting alone would miss another thread's cache, which `sync_to_async` brings back.
         caches[alias] = None
@@ -66,8 +86,9 @@ def project_tasks() -> list[Task[..., Any]]:
 
 
 def project_handlers(backend: QuorateBackend) -> list[Handler[..., Any]]:
-    """Return a Quorate handler for each Django task in the project, for use with *backend*."""
-    return [handler_of(task, backend) for task in project_tasks()]
+    """Return a handler for each Django task, for use with *backend*, and the project's webhooks."""
+    others = handlers_in(sys.modules[name] for name in project_modules()).values()
+    return [*(handler_of(task, backend) for task in project_tasks()), *filter(is_webhook, others)]
 
 
 def project_modules() -> list[str]:
@@ -92,6 +113,6 @@ def handler_of(task: Task[..., Any], backend: QuorateBackend) -> Handler[..., An
         function.__module__ = PROCESSES
         function.__qualname__ = f"{backend.alias}:{task.module_path}".replace(".", "/")
     options = options_of(task, backend.options)
-    handler: Handler[..., Any] = Handler(task.module_path, function, options, in_process=in_process)
+    handler = _TaskHandler(task.module_path, function, options, in_process=in_process)
     handler.schedules = getattr(task, "schedules", ())
     return handler

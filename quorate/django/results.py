@@ -26,8 +26,6 @@ _FINISHED: Mapping[str, Any] = {
     "cancelled": TaskResultStatus.FAILED,
     "expired": TaskResultStatus.FAILED,
 }
-# Tasks with any other status are READY.
-_STATUSES: Mapping[str, Any] = {**_FINISHED, "processing": TaskResultStatus.RUNNING}
 # The exception class to report to Django for a task that was cancelled or has expired.
 ERRORS = {"cancelled": "quorate.TaskCancelled", "expired": "quorate.TaskExpired"}
 OTHER_ERROR = "quorate.TaskFailed"  # For other failures without an exception, such as a timeout.
@@ -51,7 +49,7 @@ class Runs(NamedTuple):
 
 def count_runs(stored: Stored) -> int:
     """Count all started attempts. The cluster's `attempts` field counts only failed attempts."""
-    return int(stored["attempts"]) + (stored["status"] in {"processing", "completed"})
+    return int(stored["attempts"]) + (stored["status"] == "completed" or _is_running(stored))
 
 
 def only_run(stored: Stored) -> Runs | None:
@@ -61,7 +59,8 @@ def only_run(stored: Stored) -> Runs | None:
     """
     count = count_runs(stored)
     worker_id = stored["worker_id"]
-    if count > 1 or (count == 1 and worker_id is None):
+    was_replayed = stored.get("step_counts") and stored["deliveries"] > 1
+    if count > 1 or was_replayed or (count == 1 and worker_id is None):
         return None
     return Runs([worker_id] * count, as_date(stored["started_at"]))
 
@@ -71,14 +70,16 @@ def runs_from(events: Iterable[Mapping[str, Any]], stored: Stored) -> Runs:
 
     If the `leased` event of an earlier attempt is missing, that attempt gets an empty worker id.
     """
-    leased = {event["attempt"]: event for event in events if event["kind"] == "leased"}
+    leases = [event for event in events if event["kind"] == "leased"]
+    leased = {event["attempt"]: event for event in leases}
     count = count_runs(stored)
     worker_ids = [leased[n]["worker_id"] if n in leased else "" for n in range(1, count + 1)]
     if worker_ids and not worker_ids[-1]:
         worker_ids[-1] = stored["worker_id"] or ""
     created_at, started_at = as_date(stored["created_at"]), as_date(stored["started_at"])
     if created_at is not None and started_at is not None and count in leased:
-        passed_ms = leased[count]["time"] - min(event["time"] for event in leased.values())
+        runs = leases if stored.get("step_counts") else leased.values()  # A replay is no attempt.
+        passed_ms = leased[count]["time"] - min(event["time"] for event in runs)
         started_at = max(created_at, started_at - timedelta(milliseconds=passed_ms))
     return Runs(worker_ids, started_at)
 
@@ -129,11 +130,12 @@ def as_submitted(task: Task[..., Any], stored: Stored, backend: str) -> Task[...
 def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[Any]:
     """Return the result of *task*."""
     # The data may not be a dict if a program other than Django submitted the task.
-    data = stored["data"] if isinstance(stored["data"], dict) else {}
+    data = as_call(stored["data"]) if isinstance(stored["data"], dict) else {}
+    unfinished = TaskResultStatus.RUNNING if _is_running(stored) else TaskResultStatus.READY
     result: TaskResult[Any] = TaskResult(
         task=task,
         id=stored["id"],
-        status=_STATUSES.get(stored["status"], TaskResultStatus.READY),
+        status=_FINISHED.get(stored["status"], unfinished),
         enqueued_at=as_date(stored["created_at"]),
         started_at=runs.started_at,
         last_attempted_at=as_date(stored["started_at"]),
@@ -148,6 +150,12 @@ def result_of(stored: Stored, task: Task[..., Any], runs: Runs) -> TaskResult[An
     return result
 
 
+def as_call(data: Any) -> Any:
+    """Return *data*. If `notify` has submitted it, make it the only argument of a call."""
+    is_notification = isinstance(data, dict) and data.keys() >= {"id", "status", "finished_at"}
+    return {"args": [data]} if is_notification else data
+
+
 def change(result: TaskResult[Any], **values: Any) -> None:
     """Set attributes of a frozen `TaskResult`. Only the backend may do this."""
     for name, value in values.items():
@@ -160,6 +168,17 @@ def as_date(written: str | None) -> datetime | None:
         return None
     moment = datetime.fromisoformat(written)
     return moment if settings.USE_TZ else timezone.make_naive(moment)
+
+
+def _is_running(stored: Stored) -> bool:
+    """Whether an attempt has begun and not ended. It goes on while the task waits for steps."""
+    if stored["status"] == "pending":
+        is_woken = bool(stored.get("step_counts")) and stored["error"] is None
+        return is_woken and stored["started_at"] is not None
+    # A task that waits for its dependencies has not started.
+    return stored["status"] == "processing" or (
+        stored["status"] == "blocked" and stored["started_at"] is not None
+    )
 
 
 def _errors(stored: Stored) -> list[TaskError]:

@@ -143,12 +143,19 @@ class Run:
         return self._context.cancelled.reason not in {None, "cancelled"}
 
     def _fail(self, error: BaseException | None) -> None:
-        reason = self._context.cancelled.reason
+        reason, workflow = self._context.cancelled.reason, self._context.workflow
+        if reason == "suspended":  # The attempt goes on in a later run.
+            return
+        if workflow is not None and reason == "failed" and workflow.replay.failure is not None:
+            error, reason = workflow.replay.failure, None  # The task itself never sees it.
+        elif workflow is not None and workflow.replay.has_shown_cancel:
+            reason = reason or "cancelled"
         if isinstance(error, Retry) and not error.counts and reason is None:  # It is no failure.
             results.change(self._result, status=TaskResultStatus.READY)
             task_finished.send_robust(type(self._backend), task_result=self._result)
             return
-        if error is None or self._has_lost_task or (reason and not isinstance(error, Exception)):
+        is_own = reason is None or (reason == "cancelled" and isinstance(error, Exception))
+        if error is None or not is_own:
             path, text = results.ERRORS.get(str(reason), results.OTHER_ERROR), str(reason)
         else:
             path = getattr(error, results.STANDS_FOR, _path_of(type(error)))

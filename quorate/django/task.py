@@ -10,11 +10,14 @@ from typing import Any, Literal, Self, cast
 from django.utils import timezone
 
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
-from quorate.django.interface import Task
+from quorate.django.interface import InvalidTask, Task
 from quorate.gateway.client.declarations import LimitUnits
 from quorate.gateway.client.submissions import (
     ALL_ARGUMENTS,
     Backoff,
+    HasId,
+    HasType,
+    Notify,
     Submission,
     SubmitOptions,
     requested,
@@ -50,6 +53,9 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
     tenant: str | None = None
     unique: Literal["waiting", "unfinished"] | Duration | None = None
     unique_key: str | None = None
+    depends_on: Sequence[str | HasId] | None = field(default=None, hash=False)
+    on_dependency: Literal["cancel", "run"] | None = None
+    notify: Notify | HasType | str | None = field(default=None, hash=False)
     # These two belong to the task's definition, where the worker and `quorate_apply` read them.
     process: bool = False
     schedules: tuple[Any, ...] = field(default=(), hash=False, repr=False)
@@ -63,6 +69,13 @@ class QuorateTask(Task):  # type: ignore[type-arg]  # Django's own class has no 
             self, **{name: value for name, value in changes.items() if value is not None}
         )
 
+    def submission(self, /, *args: Any, **kwargs: Any) -> Submission[Any]:
+        """Return what `enqueue` would submit. `context.step` uses it to run the task as a child."""
+        backend: Any = self.get_backend()
+        if not hasattr(backend, "submission_of"):
+            raise InvalidTask(f"{self.module_path}: a child task needs a QuorateBackend")
+        return cast("Submission[Any]", backend.submission_of(self, args, kwargs))
+
 
 def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptions:
     """Convert the options of *task* to Quorate options. *defaults* come from the backend."""
@@ -74,7 +87,16 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
         "queue": task.queue_name,
         "priority": as_quorate_priority(task.priority),
     }
+    if "notify" in options:
+        options["notify"] = _with_paths(options["notify"])
     return cast("SubmitOptions", options)
+
+
+def _with_paths(notify: object) -> object:
+    """Replace a Django task by its type, which is not its `name`."""
+    if isinstance(notify, Mapping):
+        return {name: _with_paths(value) for name, value in notify.items()}
+    return notify.module_path if isinstance(notify, Task) else notify
 
 
 def mistakes_in(options: Mapping[str, Any]) -> list[str]:

@@ -122,3 +122,38 @@ def test_a_retry_that_does_not_count_is_no_failure(shop, work, finished):
         until(lambda: client.task(result.id)["status"] == "retrying")
     result.refresh()
     assert finished.get(timeout=60) == outcome_of(result) == ("READY", [])
+
+
+@pytest.mark.parametrize("task", [tasks.fulfil, tasks.fulfil_async], ids=["plain", "async"])
+def test_a_suspended_task_is_running_and_finishes_once(task, shop, work, finish, finished):
+    work()
+    result = task.enqueue("tea")
+    shop.run_until_idle()
+    result.refresh()
+    assert (result.status, result.attempts, finished.empty()) == ("RUNNING", 1, True)
+
+    task.get_backend().client.signal(result.id, "approved", "yes")
+
+    assert (finish(result).return_value, result.attempts) == ([1, "yes"], 1)
+    assert list(finished.queue) == [("SUCCESSFUL", [])]
+
+
+@pytest.mark.parametrize("task", [tasks.fulfil, tasks.fulfil_async], ids=["plain", "async"])
+def test_the_signal_has_the_exception_of_a_step(task, work, finish, finished):
+    work()
+
+    finish(task.using(max_attempts=2).enqueue("gold"))
+
+    assert [errors[-1] for _, errors in finished.queue] == ["OutOfStock", "StepFailed"]
+
+
+@pytest.mark.parametrize("task", [tasks.fulfil, tasks.fulfil_async], ids=["plain", "async"])
+def test_a_suspended_task_is_cancelled(task, shop, work, finish, finished):
+    work()
+    result = task.enqueue("tea")
+    shop.run_until_idle()
+
+    with BlockingClient(shop.url) as client:
+        client.cancel(result.id)
+
+    assert [outcome_of(finish(result))] == list(finished.queue) == [("FAILED", ["TaskCancelled"])]

@@ -18,6 +18,10 @@ from quorate.node.worker.tasks import kept_with_size
 
 # The step whose function is calling, also on its thread and in a handler's process.
 running_step: ContextVar[Single | None] = ContextVar("quorate.running_step", default=None)
+# Wraps each function that gets a thread of its own. Django closes that thread's connections in it.
+around_thread: ContextVar[Callable[[], contextlib.AbstractContextManager[object]]] = ContextVar(
+    "quorate.around_thread", default=contextlib.nullcontext
+)
 
 Ended = Completed | BaseException
 
@@ -49,13 +53,14 @@ class FunctionRun:
             call_on(self._loop, self._start_task, None)
             return
         try:
-            threading.Thread(target=self.run, name=f"step {self.step.name}", daemon=True).start()
+            name = f"step {self.step.name}"
+            threading.Thread(target=self.run, args=(_wrapped,), name=name, daemon=True).start()
         except RuntimeError as error:
             self._on_end(self, error)
 
-    def run(self) -> None:
+    def run(self, call: Callable[[Single], Ended | Awaitable[Any]] | None = None) -> None:
         """Call a plain function on this thread."""
-        ended = self.variables.run(called, self.step)
+        ended = self.variables.run(call or called, self.step)
         if isinstance(ended, Completed | BaseException):
             self._on_end(self, ended)
         else:
@@ -114,6 +119,14 @@ def failure_fields(error: BaseException) -> Object:
     failed = failure(error)
     fields = {"error": failed.error or type(error).__name__}
     return fields if failed.exception is None else {**fields, "exception": failed.exception}
+
+
+def _wrapped(step: Single) -> Ended | Awaitable[Any]:
+    try:
+        with around_thread.get()():
+            return called(step)
+    except Exception as error:  # noqa: BLE001 - Otherwise the step would never end.
+        return error
 
 
 def _completed(step: Single, result: Any) -> Ended:

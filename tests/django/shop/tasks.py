@@ -10,10 +10,11 @@ import contextvars
 import os
 import threading
 
-from django.core.cache import cache
+from django.core.cache import cache, caches
+from django.db import connections
 
 from quorate import Context, GiveUp, Limit, Retry, middleware
-from quorate.django import options, schedule
+from quorate.django import current_context, options, schedule
 from shop.models import Order
 
 # The items that `pack` got, in order. Tests can read this list, because their worker runs in the
@@ -138,3 +139,54 @@ def print_orders(title):
         "pid": os.getpid(),
         "type": _type.get(),
     }
+
+
+def reserve(item):
+    if item == "gold":
+        raise OutOfStock(item)
+    return Order.objects.create(item=item).pk
+
+
+@task
+def repeat(value):
+    return value
+
+
+@task
+def fulfil(item):
+    context = current_context()
+    order_id = context.step("reserve", reserve, item).result()
+    return [order_id, context.signal("approved").result()]
+
+
+@task
+async def fulfil_async(item):
+    context = current_context()
+    return [await context.step("reserve", reserve, item), await context.signal("approved")]
+
+
+@task
+def remind(days):
+    context = current_context()
+    context.sleep("wait", days * 86_400).result()
+    return context.step("count", Order.objects.count).result()
+
+
+@task
+def repeat_all(values):
+    context = current_context()
+    return context.all(context.step("repeat", repeat, value=each) for each in values).result()
+
+
+@task
+async def count_connections():
+    """How many connections the task and two steps have to the cache, and how many stay open."""
+    context, to_cache, to_database = current_context(), {caches["default"]}, []
+
+    def connect():
+        Order.objects.count()
+        to_cache.add(caches["default"])
+        to_database.append(connections["default"])
+
+    await context.all(context.step("connect", connect) for _ in range(2))
+    return [len(to_cache), sum(each.connection is not None for each in to_database)]

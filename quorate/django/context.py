@@ -1,0 +1,16 @@
+"""Gives a Django task Quorate's `Context`, for its steps, progress and output."""
+
+from __future__ import annotations
+
+from quorate.gateway.client.current_run import current_run
+from quorate.node.worker.context import Context
+
+
+def current_context() -> Context:
+    """The `Context` of the running task.
+
+    Outside a worker, as with `ImmediateBackend`, it is a new one as for a test: its steps call
+    their functions, and its sleeps end at once.
+    """
+    run = current_run.get()
+    return run if isinstance(run, Context) else Context()

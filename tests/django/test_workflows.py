@@ -1,0 +1,69 @@
+"""Django's tasks with dependencies, notifications and steps."""
+
+import pytest
+from shop import tasks
+
+from quorate import BlockingClient, webhook
+from quorate.django.handlers import own_connections, project_handlers
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.slow
+def test_a_sleeper_is_running_and_its_dependant_is_ready(shop, work):
+    work(processes=False)  # The shop's schedule becomes due too.
+    sleeper = tasks.remind.enqueue(1)
+    dependant = tasks.repeat.using(depends_on=[sleeper]).enqueue(7)
+
+    def statuses():
+        shop.run_until_idle()
+        return [each.task.get_result(each.id).status for each in (sleeper, dependant)]
+
+    with BlockingClient(shop.url) as client:
+        assert statuses() == ["RUNNING", "READY"]
+        client.pause_queue("default")
+        shop.advance(86_401)
+        assert statuses() == ["RUNNING", "READY"]
+        client.resume_queue("default")
+        assert statuses() == ["SUCCESSFUL", "SUCCESSFUL"]
+
+
+def test_tasks_run_as_children(shop, work, finish):
+    work(slots=1)
+
+    result = finish(tasks.repeat_all.enqueue(["a", 2]))
+
+    assert result.return_value == ["a", 2]
+    with BlockingClient(shop.url) as client:
+        assert len(list(client.tasks(parent=result.id))) == 2
+
+
+@pytest.mark.parametrize("notify", [tasks.repeat, {"type": tasks.repeat}, "shop.tasks.repeat"])
+def test_a_task_gets_a_notification_as_its_argument(shop, work, notify):
+    work()
+
+    result = tasks.repeat.using(notify=notify).enqueue(7)
+
+    shop.run_until_idle()
+    with BlockingClient(shop.url) as client:
+        (notified,) = client.tasks(origin=result.id)
+    ended = tasks.repeat.get_result(notified["id"]).return_value
+    assert (ended["id"], ended["result"]) == (result.id, 7)
+
+
+def test_the_webhooks_of_the_project_are_served(shop, monkeypatch):
+    hook = webhook("hook", url=shop.url, secrets=["a" * 32])
+    monkeypatch.setattr(tasks, "hook", hook, raising=False)
+
+    assert hook in project_handlers(tasks.repeat.get_backend())
+
+
+def test_steps_on_threads_have_their_own_connections_and_close_them(work, finish):
+    work(middleware=[own_connections])
+
+    assert finish(tasks.count_connections.enqueue()).return_value == [3, 0]
+
+
+@pytest.mark.usefixtures("database")
+def test_steps_run_without_a_worker():
+    assert tasks.remind.call(30) == 0
