@@ -38,7 +38,7 @@ sentry_sdk.set_tag("shop", "north")
 
 TASKS = """
 import asyncio, os, sentry_sdk
-from quorate import Retry, task
+from quorate import Retry, StepFailed, task
 
 def work(context, what):
     sentry_sdk.add_breadcrumb(message=what, category="shop")
@@ -69,6 +69,14 @@ def on_thread(context, what):
 @task("process", process=True)
 def in_process(context, what):
     on_thread(context, what)
+
+@task("flow")
+def flow(context):
+    context.sleep("rest", 0.05).result()
+    try:
+        context.step("charge", work, context, "fail").result()
+    except StepFailed:
+        pass
 """
 
 MAIN = """
@@ -141,6 +149,21 @@ def test_each_failure_is_reported_once_with_its_own_run_and_nothing_else_is(
         assert (event["transaction"], event.get("user"), crumbs_of(event)) == (kind, None, ["fail"])
     assert death["tags"]["task_id"] == died
     assert "exited with status 3" in death["exception"]["values"][0]["value"]
+
+
+@pytest.mark.integration
+def test_each_failure_of_a_step_is_reported_and_no_suspension_is(
+    quorate_cluster, command_line, client
+):
+    (command_line.directory / "main.py").write_text(f"{SETUP}\nfrom shop import *")
+
+    with command_line.running("worker", "main", "--url", quorate_cluster.url):
+        handle = client.submit("flow", max_attempts=2)
+        handle.result(timeout=END_SECONDS)
+
+    events = events_in(command_line.directory)
+    reports = [(each["exception"]["values"][0]["type"], each["tags"]["task_id"]) for each in events]
+    assert reports == 2 * [("ValueError", handle.id)]
 
 
 @pytest.mark.integration

@@ -101,7 +101,7 @@ class WorkflowSource(Protocol):
 
 
 _EVENT_LOCK = threading.Lock()
-_WORKFLOW_LOCK = threading.Lock()
+_WORKFLOW_LOCK = threading.RLock()
 
 
 class Cancellation:
@@ -195,8 +195,7 @@ class Context:
 
         Between steps, it leaves a request to cancel the task to the next step, as a replay does.
         """
-        is_between_steps = self.workflow is not None and self.workflow.calling_step is None
-        if is_between_steps and self.cancelled.reason == "cancelled":
+        if self.workflow is not None and self.workflow.defers_cancel:
             return
         if self.is_cancelled:
             raise asyncio.CancelledError
@@ -319,8 +318,6 @@ class Context:
         return self._open_workflow().step_key()
 
     def _open_workflow(self) -> Workflow:
-        if self.workflow is not None:
-            return self.workflow
         with _WORKFLOW_LOCK:
             if self.workflow is None and self.source is not None:
                 self.workflow = self.source.open_workflow(self)

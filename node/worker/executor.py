@@ -245,7 +245,7 @@ class HandlerRun:
         if self._link is not None:
             self._link.close()
             self.context.workflow = None
-            if outcome is STOPPED and self._link.is_used and not self._is_stopped:
+            if outcome is STOPPED and self.context.cancelled.reason and not self._is_stopped:
                 outcome = CANCELLED
         if self._output is not None and (storing := self._output.close()) is not None:
             storing.add_done_callback(partial(self._on_stored, outcome))
@@ -272,7 +272,7 @@ class HandlerRun:
         work = self._loop.create_task(finishing, context=self._variables)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._follow(work)
-        if self._is_stopped:
+        if self.context.cancelled.reason is not None:
             work.cancel()
 
     def _judge_start(self, failed: Failed) -> Failed:

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any, assert_type
 from uuid import UUID
 
+from quorate import Step
 from quorate.gateway import BlockingClient, BlockingHandle, Client, Handle, Submission
 from quorate.gateway.client.flow_control import Rate
 from quorate.node import Context
@@ -128,3 +129,23 @@ def workflows(client: BlockingClient) -> None:
     then = nothing.using(depends_on=[first, "an id"], notify={"type": welcome, "on": ["failed"]})
     assert_type(client.submit(then).steps(), list[dict[str, Any]])
     assert_type(first.signal("paid", Decimal(5), id="a"), dict[str, Any])
+
+
+async def price_of(order: Order) -> Decimal:
+    return Decimal(hash(order))
+
+
+async def using_steps(context: Context, order: Order) -> None:
+    assert_type(await context.step("a", price_of, order), Decimal)
+    assert_type(context.step("a", repr, order).result(), str)
+    assert_type(await context.step("a", lambda: price_of(order)), Decimal)
+    assert_type(await context.step("a", resize, "http://a", width_px=200), bytes)
+    assert_type(await context.step("a", add.using(priority=9).submission([1])), int)
+    assert_type(await context.all(context.step("a", add, [n]) for n in range(3)), list[int])
+    assert_type(await context.all(context.dependencies), list[Any])
+    assert_type(await context.signal("a", Order, timeout=timedelta(days=1)), Order)
+    assert_type(await context.signal("a", list[int]), list[int])
+    assert_type(await context.signal("a"), Any)
+    winner = await context.first(context.signal("a", int), context.sleep("b", 1))
+    assert_type(winner, Step[int | None])
+    context.restart(1)

@@ -93,3 +93,10 @@ async def list_that_cannot_be_sent(_context: Context) -> list[Client]:
 async def calling_handlers_themselves() -> None:
     add(Context(), "12")  # E: arg-type
     await resize(Context())  # E: call-arg
+
+
+async def using_steps(context: Context) -> None:
+    await context.step("a", resize, 3)  # E: call-overload
+    await context.step("a", chr, "1")  # E: arg-type
+    await context.sleep("a", "1h")  # E: arg-type
+    await context.all([resize(context, "http://a")])  # E: list-item

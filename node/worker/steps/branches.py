@@ -14,6 +14,7 @@ from quorate.gateway.wire.annotations import shown
 from quorate.node.worker.context import GiveUp
 
 NAME_CHARACTERS_MAX = 200
+_DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 
 Owner = asyncio.Task[Any] | threading.Thread
 
@@ -30,7 +31,7 @@ class Branch:
         self.owner = owner
         self.since = since  # How many names the run had used before this branch appeared.
         self.is_new = is_new  # Whether the branches that began with it may still be unknown.
-        self.lineage = (*_lineage.get(), object())
+        self.lineage = (*_lineage.get()[-_DEPTH_MAX:], object())
         _lineage.set(self.lineage)
 
     @property

@@ -12,6 +12,7 @@ import contextvars
 import logging
 from collections.abc import Generator
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, Literal, NoReturn, cast
 
 from quorate.cluster.state_machine.step_values import CANCEL
@@ -39,7 +40,8 @@ from quorate.node.worker.tasks import kept
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
 # If a branch waits for something else than a step, such as `gather`, it gets this long to go on.
 QUIET_SECONDS = 0.05
-_QUIET_TURNS = 3  # Otherwise, new asyncio tasks get this many turns of the loop to reach a step.
+_LATE_TURNS = 10  # It also gets turns of the loop, because a busy loop makes few in that time.
+_QUIET_TURNS = 3  # Otherwise, new asyncio tasks get this many turns to reach a step.
 
 Notice = Literal["cancel", "drain", "stop"]
 
@@ -58,6 +60,7 @@ class LeasedWorkflow(Workflow):
             journal, is_loaded = Journal(), shared.is_upgraded
         replay = Replay(journal, is_loaded=is_loaded)
         super().__init__(context, replay, root, lease.get("depends_on") or ())
+        self._link = link
         self._shared = shared
         self._loop = shared.loop
         self._saver = Saver(replay, link, shared, self._lock, self._advance)
@@ -118,6 +121,10 @@ class LeasedWorkflow(Workflow):
         fields = {"checkpoint": kept(checkpoint), "read": dict(self.replay.read)}
         self._unwind(self.replay.failure or self._unreached() or Suspended("restart", fields))
 
+    @property
+    def defers_cancel(self) -> bool:
+        return self.replay.is_cancelling and self._ending is None and self.calling_step is None
+
     def _reject(self, mistake: GiveUp) -> NoReturn:
         self._unwind(mistake)
 
@@ -146,6 +153,8 @@ class LeasedWorkflow(Workflow):
 
     def _begin(self, waiter: Waiter) -> None:
         if self._ending is None:
+            if self._branches.uses:  # Reading its dependencies does not make a task a workflow.
+                self._link.use()
             self.replay.begin(waiter)
             self._start_functions()
             if waiter.step not in self.replay.running:
@@ -334,7 +343,7 @@ class LeasedWorkflow(Workflow):
         elif replay.waits or self._is_closed:
             self._await_quiet(_QUIET_TURNS, self._branches.uses)
 
-    def _await_quiet(self, turns: int, uses: int) -> None:
+    def _await_quiet(self, turns: int, uses: int, *, is_late: bool = False) -> None:
         """Call `_on_quiet` once it is clear that no branch comes to another step by itself."""
         with self._lock:
             if self._is_planned or self._ending is not None or self.replay.running:
@@ -342,11 +351,13 @@ class LeasedWorkflow(Workflow):
             if uses != self._branches.uses:
                 self._plan()
             elif turns > 0:
-                self._quiet = self._loop.call_soon(self._await_quiet, turns - 1, uses)
-            elif turns < 0 or self._do_all_wait():
-                self._on_quiet(is_hasty=turns == 0)
+                again = partial(self._await_quiet, turns - 1, uses, is_late=is_late)
+                self._quiet = self._loop.call_soon(again)
+            elif is_late or self._do_all_wait():
+                self._on_quiet(is_hasty=not is_late)
             else:
-                self._quiet = self._loop.call_later(QUIET_SECONDS, self._await_quiet, -1, uses)
+                again = partial(self._await_quiet, _LATE_TURNS, uses, is_late=True)
+                self._quiet = self._loop.call_later(QUIET_SECONDS, again)
 
     def _do_all_wait(self) -> bool:
         if self.context.type in self._shared.branching_types:

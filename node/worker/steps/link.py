@@ -37,7 +37,7 @@ class RunLink:
     ) -> None:
         self.shared = worker.shared
         self.lease = lease
-        self.is_used = False  # Whether the handler has used a step.
+        self.is_used = False  # Whether the handler has started a step.
         self._call = worker.call
         self._output = output
         self._stop: Callable[[StopReason], None] | None = stop
@@ -45,6 +45,10 @@ class RunLink:
         self._listener: Callable[[Notice], None] | None = None
         self._notices: list[Notice] = []
         self._checking: asyncio.Task[None] | None = None
+
+    def use(self) -> None:
+        """Note that the handler has started a step."""
+        self.is_used = True
 
     async def call(self, name: str, body: Object, extras: Object) -> Answer:
         """Make a call about the task. If the lease turns out to be lost, stop the run."""
@@ -64,7 +68,6 @@ class RunLink:
     def listen(self, listener: Callable[[Notice], None]) -> None:
         """Pass all notices to *listener*, also the earlier ones. Any thread may call this."""
         with self._lock:
-            self.is_used = True
             self._listener = listener
             for notice in self._notices:
                 listener(notice)
@@ -93,7 +96,7 @@ class RunLink:
     async def _stop_unless_workflow(self) -> None:
         """An ordinary task may have signals and dependencies, but never gets the step `cancel`."""
         page, has_more = self.lease["steps"], True
-        if self.lease["cancel_requested"] and page["after"] is not None:
+        if page["after"] is not None:
             return  # Only a task that was suspended gets a part of its steps.
         while not self.is_used and all(each["name"] != CANCEL for each in page["steps"]):
             if not has_more and self._stop is not None:

@@ -38,6 +38,8 @@ class Relay:
         """Handle a message of `ProcessLink`."""
         if kind == "listen":
             self._link.listen(partial(self._send, None))
+        elif kind == "use":
+            self._link.use()
         elif kind == "call":
             calling = self._call(number, *call)
             self._calls[number] = asyncio.create_task(calling, context=contextvars.Context())
@@ -98,6 +100,7 @@ class ProcessLink:
         self._numbers = itertools.count()
         self._calls: dict[int, asyncio.Future[Answer]] = {}
         self._workflow: LeasedWorkflow | None = None
+        self._is_used = False
         answers.link = self
 
     def open_workflow(self, context: Context) -> LeasedWorkflow:
@@ -107,6 +110,12 @@ class ProcessLink:
         self._send("listen")
         return self._workflow
 
+    def use(self) -> None:
+        """Tell the worker that the handler has started a step."""
+        if not self._is_used:
+            self._is_used = True
+            self._send("use")
+
     async def call(self, name: str, body: Object, extras: Object) -> Answer:
         """Let the worker make a call."""
         number = next(self._numbers)
@@ -114,9 +123,9 @@ class ProcessLink:
             self._send("call", number, name, body, extras)
         except (TypeError, ValueError, OverflowError) as error:
             return 422, {"detail": str(error)}
-        answer = self._calls[number] = asyncio.get_running_loop().create_future()
+        self._calls[number] = asyncio.get_running_loop().create_future()
         try:
-            return await answer
+            return await self._calls[number]
         finally:
             if self._calls.pop(number, None) is not None:
                 self._send("give up", number)

@@ -30,6 +30,9 @@ Answer = tuple[int, Object]
 class Link(Protocol):
     """A run's way to the cluster."""
 
+    def use(self) -> None:
+        """Note that the handler starts steps, so that a cancellation must not stop it."""
+
     async def call(self, name: str, body: Object, extras: Object) -> Answer:
         """Repeat a call about the task until it is answered. A lost lease stops the run."""
 

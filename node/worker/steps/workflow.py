@@ -119,6 +119,11 @@ class Workflow(ABC):
         step = running_step.get()
         return step if step is not None and step.workflow is self else None
 
+    @property
+    def defers_cancel(self) -> bool:
+        """Whether the caller's next wait will raise the task's cancellation."""
+        return False
+
     def step_key(self) -> str:
         """The key of the step whose function is calling."""
         if (step := self.calling_step) is None:

@@ -85,6 +85,21 @@ def test_a_task_has_one_trace(
     assert [int(each, 16) for each in ids] == [run.context.trace_id, run.context.span_id]
 
 
+def test_a_workflow_and_its_child_have_one_trace_without_errors(quorate_cluster, recorded):
+    @task("flow")
+    async def flow(context):
+        await context.step("child", where)
+
+    quorate_cluster.serve(flow, where, slots=1)
+
+    flow.submit().result(timeout=30)
+
+    spans = recorded.get_finished_spans()
+    assert tree(spans)["submit flow"].count("run flow") == 2
+    assert "run where" in tree(spans)["run flow"]
+    assert {span.status.status_code for span in spans} == {StatusCode.UNSET}
+
+
 async def test_a_trace_is_whole_with_the_least_rights(tmp_path, recorded):
     tokens = write_tokens(tmp_path / "tokens.toml")
 

@@ -64,7 +64,7 @@ def _plain(action: Action) -> tuple[Any, ...]:
     match action:
         case Ask(name, body, after_seconds):
             delay = (after_seconds,) if after_seconds else ()
-            return (name, *body.values(), *delay)
+            return (name, *(value for field, value in body.items() if field != "steps"), *delay)
         case Start(lease):
             return ("start", lease["lease_token"])
         case Stop(token):

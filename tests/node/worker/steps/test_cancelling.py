@@ -121,14 +121,15 @@ def test_the_compensation_decides_how_the_task_ends(quorate_cluster, undo, statu
     assert "undo#1" in statuses(handle)
 
 
-def test_a_dependant_that_uses_no_step_is_stopped_like_any_task(quorate_cluster):
+def test_a_dependant_that_adds_no_step_is_stopped_like_any_task(quorate_cluster):
     @task("hang")
-    async def hang():
+    async def hang(context):
+        context.progress(await context.all(context.dependencies))
         await asyncio.Event().wait()
 
     quorate_cluster.serve(hang, double)
     handle = hang.using(depends_on=[double.submit(1)]).submit()
-    until(lambda: handle.status() == "processing")
+    until(lambda: handle.task()["progress"])
     handle.cancel()
 
     assert handle.ended(timeout=30)["status"] == "cancelled"

@@ -1,0 +1,56 @@
+"""Workflows for `quorate worker`, whose processes the tests kill and freeze."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from pathlib import Path
+
+from quorate import Context, StepFailed, task
+from tests.deadly_handlers import deadly
+from tests.node.worker.steps.trail import note
+
+
+async def pass_gate(trail: str) -> int:
+    """Wait until the test has opened the gate."""
+    note(trail, "waits")
+    while not await asyncio.to_thread(Path(f"{trail}.open").exists):  # noqa: ASYNC110
+        await asyncio.sleep(0.2)
+    return os.getpid()
+
+
+@task("gated")
+async def gated(context: Context, trail: str) -> int:
+    await context.step("before", note, trail, "before")
+    process = await context.step("gate", pass_gate, trail)
+    await context.step("after", note, trail, "after")
+    return process
+
+
+@task("saga")
+async def saga(context: Context, trail: str) -> None:
+    try:
+        await context.sleep("rest", 3_600)
+    finally:
+        await gated(context, trail)
+
+
+@task("crashing")
+async def crashing(context: Context) -> None:
+    await context.step("before", int)
+    await context.step("crash", os.kill, os.getpid(), signal.SIGKILL)
+
+
+@task("parent")
+async def parent(context: Context) -> str | None:
+    try:
+        return await context.step("child", deadly)
+    except StepFailed as failed:
+        return failed.error
+
+
+@task("long")
+async def long(context: Context, trail: str) -> None:
+    for number in range(500):
+        await context.step("count", note, trail, str(number))

@@ -1,0 +1,97 @@
+"""The examples of docs/workflows.md run, and do what the page says."""
+
+from __future__ import annotations
+
+import re
+import sys
+from datetime import timedelta
+from pathlib import Path
+from types import ModuleType, SimpleNamespace
+
+import pytest
+
+from tests.node.worker.steps.trail import settle
+
+PAGE = Path(__file__).parents[4] / "docs" / "workflows.md"
+DECLINED = 13
+
+
+@pytest.fixture
+def page(monkeypatch):
+    """The page's code as a module, with a shop that records its calls in `calls`."""
+    module = ModuleType("workflows_page")
+    module.calls = []
+
+    def recording(name):
+        return lambda *_args: module.calls.append(name) or name
+
+    async def charge(order_id, idempotency_key):
+        if order_id == DECLINED:
+            raise ValueError(f"{idempotency_key} was declined")
+
+    async def stream(messages):
+        for token in ("re: ", messages[-1]):
+            yield token
+
+    names = ("reserve", "release", "ship", "ask_manager")
+    service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
+    shop = SimpleNamespace(bank=service, stock=service, mail=service, model=service)
+    monkeypatch.setitem(sys.modules, "shop", shop)
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    code = "\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL))
+    exec(code, vars(module))  # noqa: S102 - The code is our own.
+    return module
+
+
+@pytest.mark.parametrize(
+    ("order_id", "status", "last"),
+    [(7, "completed", "ship"), (DECLINED, "failed", "release"), (7, "cancelled", "release")],
+)
+def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status, last):
+    quorate_cluster.serve(page, replay=True)
+    handle = page.fulfil.submit(order_id)
+    settle(quorate_cluster)
+
+    if status == "cancelled":
+        handle.cancel()
+    quorate_cluster.advance(timedelta(hours=2))
+
+    assert (handle.status(), page.calls) == (status, ["reserve", last])
+
+
+async def test_the_tests_of_the_approval_pass(quorate_cluster, page):
+    await page.test_an_expense_is_approved()
+    page.test_the_manager_has_six_days(quorate_cluster)
+
+    assert page.calls == ["ask_manager"] * 4
+
+
+def test_a_book_is_counted_by_children_and_by_dependencies(quorate_cluster, page):
+    quorate_cluster.serve(page)
+
+    handles = [submit(["a b", "c"]) for submit in (page.count_in_time.submit, page.submit_book)]
+
+    assert [each.result(timeout=30) for each in handles] == [3, 3]
+
+
+def test_the_agent_streams_each_answer_once(quorate_cluster, page):
+    quorate_cluster.serve(page)
+    handle = page.chat.submit()
+
+    for message in "ab":
+        handle.signal("message", message)
+        settle(quorate_cluster)
+    quorate_cluster.advance(timedelta(days=1.5))
+
+    assert "".join(handle.output()) == "re: are: b"
+
+
+def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, page):
+    handle = page.chat.submit()
+    for number in range(51):
+        handle.signal("message", str(number))
+
+    quorate_cluster.serve(page)
+    quorate_cluster.advance(timedelta(days=1.5))
+
+    assert handle.result(timeout=30)[::2] == [str(number) for number in range(40, 51)]
