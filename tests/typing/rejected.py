@@ -97,6 +97,6 @@ async def calling_handlers_themselves() -> None:
 
 async def using_steps(context: Context) -> None:
     await context.step("a", resize, 3)  # E: call-overload
-    await context.step("a", chr, "1")  # E: arg-type
+    await context.step("a", chr, "1")  # E: call-overload
     await context.sleep("a", "1h")  # E: arg-type
-    await context.all([resize(context, "http://a")])  # E: list-item
+    await context.all([resize(context, "http://a")])  # E: arg-type
