@@ -238,7 +238,7 @@ function unchanged({ events }, commands, names) {
 			more: `${counted(count, "more command")}`,
 		};
 		// The events of old entries are no longer kept, but the commands name the tasks.
-		const tasks = group.flatMap((each) => each.tasks?.map(({ id }) => id) ?? each.task_id ?? []);
+		const tasks = group.flatMap((each) => each.task_id ?? each.tasks?.map(({ id }) => id) ?? []);
 		const about = tasks.length ? listed(tasks.map((id) => taskLink(id))) : who;
 		return h("span.what.quiet", words[op] ?? [events && "No task changed. ", about]);
 	});

@@ -107,7 +107,7 @@ export const task = {
 				),
 			),
 			one.error && block(one.status === "failed" ? "Error" : "Last error", one.error, "error"),
-			one.error && latest && exception(latest, { open: true }),
+			one.error && latest && exception(latest, { open: !one.step_counts?.failed }),
 			stepsPart(tree, { draw, retryFrom: canRetry(one) && ((name) => retryFrom(one, name)) }),
 			h(
 				"div.columns",
