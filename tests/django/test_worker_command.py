@@ -78,6 +78,13 @@ def running(environment, *arguments, manage=MANAGE, **options):
             process.kill()
 
 
+def test_a_task_in_a_process_has_steps(environment, finish):
+    with running(environment):
+        result = finish(tasks.repeat_all.enqueue(["a", 2]))
+
+    assert result.return_value == ["a", 2]
+
+
 @pytest.mark.parametrize("arguments", [[], ["--no-processes"]], ids=["process", "thread"])
 def test_a_scheduled_task_runs_in_a_process_with_the_projects_middleware(
     shop, environment, finish, arguments, capsys

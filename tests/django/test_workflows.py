@@ -29,7 +29,7 @@ def test_a_sleeper_is_running_and_its_dependant_is_ready(shop, work):
 
 
 def test_tasks_run_as_children(shop, work, finish):
-    work(slots=1)
+    work(slots=1, processes=False)
 
     result = finish(tasks.repeat_all.enqueue(["a", 2]))
 

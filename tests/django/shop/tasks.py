@@ -172,6 +172,7 @@ def remind(days):
     return context.step("count", Order.objects.count).result()
 
 
+@options(process=True)
 @task
 def repeat_all(values):
     context = current_context()
