@@ -187,6 +187,8 @@ def _with_more(row: Object) -> list[str]:
 def _shown(command: Object) -> Iterator[tuple[str, Any]]:
     """Yield the fields to print. If the command submits several tasks, they are summarized."""
     tasks = command.get("tasks")
+    if command["op"] == "add_steps":  # Its tasks are children, and only a part of what it adds.
+        command, tasks = command | {"tasks": len(tasks or ())}, None
     if tasks is not None and len(tasks) != 1:
         yield "tasks", len(tasks)
         for name in ("type", "queue"):

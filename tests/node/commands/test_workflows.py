@@ -9,6 +9,7 @@ import pytest
 from quorate import BlockingClient
 from quorate.gateway.wire.ids import new_id
 from quorate.node.commands.batches import batches
+from quorate.node.commands.events import command_line as log_line
 from quorate.node.commands.events import event_line
 from tests.runs_by_hand import child, run_next
 
@@ -99,6 +100,14 @@ def test_events_name_their_step(client, ids):
     event = next(client.events(task=ids.ship, kind="step", from_oldest=True))
 
     assert " step=label#1 " in event_line(event)
+
+
+def test_the_monitor_names_the_task_that_gets_steps(client, ids):
+    entries = client.call("cluster_log", {"limit": 100})["entries"]
+
+    lines = [log_line(entry, each) for entry in entries for each in entry["commands"]]
+
+    assert any(re.search(f"add_steps task_id={ids.ship} .*label#1", line) for line in lines)
 
 
 def test_a_task_is_submitted_with_a_dependency_and_a_notification(run, client):
