@@ -9,6 +9,8 @@ import pytest
 from quorate.gateway import Client, RequestRefused
 from quorate.node.local.child_process import QUORATE
 from quorate.node.local.cluster import LocalCluster, LocalSettings, wait_until
+from tests.node.worker.steps import exposed_flows
+from tests.node.worker.steps.trail import noted
 from tests.suites import others_in_search
 from tests.upgrade.released import RELEASES, REPOSITORY, program
 
@@ -112,6 +114,33 @@ async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_be
         await client.suspend(handle.id, token, [[]])
         assert (await leased(client, oldest))[0] == handle.id
         assert (await (await client.submit("t")).task())["notify"]["type"] == "hook"
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("release", ["0.2.0"], indirect=True)
+async def test_a_handler_starts_no_step_and_uses_no_attempt_before_the_upgrade(
+    start_cluster, released_root, tmp_path
+):
+    cluster = await start_cluster(
+        nodes=1, workers=0, node_program=program(released_root), modules=(exposed_flows.__name__,)
+    )
+    trail = str(tmp_path / "trail")
+    async with Client(cluster.urls) as client:
+        handle = await client.submit(exposed_flows.long.using(max_attempts=1), trail)
+        await client.call("upgrade_cluster")  # To the rules of the release.
+        await cluster.kill("node1")
+        cluster.programs["node1"] = QUORATE
+        await cluster.start_node("node1")
+        await cluster.start_worker("worker1")
+
+        async def was_refused():
+            return "cluster upgrade" in ((await handle.task())["error"] or "")
+
+        await wait_until(was_refused, what="the first run", timeout_seconds=30)
+        assert not noted(trail)
+        await client.call("upgrade_cluster")
+
+        assert (await handle.ended(timeout=60))["status"] == "completed"
 
 
 async def test_a_workflow_goes_on_in_a_restored_cluster(

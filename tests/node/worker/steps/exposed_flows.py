@@ -54,3 +54,13 @@ async def parent(context: Context) -> str | None:
 async def long(context: Context, trail: str) -> None:
     for number in range(500):
         await context.step("count", note, trail, str(number))
+
+
+@task("length")
+async def length(text: str) -> int:
+    return len(text)
+
+
+@task("large", max_attempts=1)
+async def large(context: Context) -> list[int]:
+    return await context.all(context.step("part", length, "x" * 900_000) for _ in range(12))

@@ -1,4 +1,4 @@
-"""Workflows survive workers and leaders that are killed or frozen."""
+"""Workflows survive workers and leaders that are killed or frozen, and a full cluster."""
 
 from __future__ import annotations
 
@@ -115,3 +115,12 @@ async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, t
 
         assert len([each async for each in client.tasks(type="hook")]) == 1
     assert noted(trail) == [str(number) for number in range(500)]
+
+
+async def test_a_parent_gives_its_slot_to_its_children_when_memory_is_full(start):
+    cluster = await start(slots=1, memory_bytes_max=8 << 20)
+    async with Client(cluster.urls) as client:
+        handle = await client.submit(flows.large)
+
+        assert await handle.result(timeout=60) == [900_000] * 12
+        assert (await handle.task())["deliveries"] > 2
