@@ -112,7 +112,10 @@ def test_a_child_with_the_key_of_its_parent_fails_at_once(quorate_cluster):
     assert "could never start" in handle.task()["error"]
 
 
-@pytest.mark.parametrize("count", [200, pytest.param(10_000, marks=pytest.mark.search)])
+@pytest.mark.parametrize(
+    "count",
+    [pytest.param(200, marks=pytest.mark.slow), pytest.param(10_000, marks=pytest.mark.search)],
+)
 def test_the_first_parents_complete_before_the_last_ones_start(quorate_cluster, count):
     order = []
 

@@ -51,7 +51,11 @@ async def outcome(value):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.search) for n in range(1, 30))]
+    "seed",
+    [
+        pytest.param(0, marks=pytest.mark.slow),
+        *(pytest.param(n, marks=pytest.mark.search) for n in range(1, 30)),
+    ],
 )
 def test_replays_agree_and_every_workflow_ends(quorate_cluster, seed):
     seen = {}

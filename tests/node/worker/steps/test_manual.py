@@ -25,9 +25,9 @@ def page(monkeypatch):
     def recording(name):
         return lambda *_args: module.calls.append(name) or name
 
-    async def charge(order_id, idempotency_key):
+    async def charge(order_id, key):
         if order_id == DECLINED:
-            raise ValueError(f"{idempotency_key} was declined")
+            raise ValueError(f"{key} was declined")
 
     async def stream(messages):
         for token in ("re: ", messages[-1]):

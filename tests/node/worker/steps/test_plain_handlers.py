@@ -14,7 +14,7 @@ from tests.node.worker.steps.trail import noted, settle, started, statuses
 from tests.waiting import until
 
 
-@pytest.fixture(scope="module", params=["thread", "process"])
+@pytest.fixture(scope="module", params=["thread", pytest.param("process", marks=pytest.mark.slow)])
 def cluster(request):
     with MemoryCluster() as cluster:
         cluster.serve(flows, slots=1, processes=request.param == "process")
