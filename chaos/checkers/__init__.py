@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from quorate.chaos.checkers import leases, nodes, serving, tasks
+from quorate.chaos.checkers import leases, nodes, serving, tasks, workflows
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.linearizable import linearizable
 from quorate.chaos.checkers.verdicts import Verdict
 from quorate.chaos.checkers.witness import witness
 
-__all__ = ["CHECKERS", "Checker", "Evidence", "Verdict", "check"]
+__all__ = ["CHECKERS", "WORKFLOW_PROMISES", "Checker", "Evidence", "Verdict", "check"]
 
 
 class Checker(NamedTuple):
@@ -26,6 +26,14 @@ class Checker(NamedTuple):
         return (self.check.__doc__ or "").partition("\n\n")[0]
 
 
+_OF_WORKFLOWS = (
+    Checker("saved steps", workflows.saved_steps),
+    Checker("stable steps", workflows.stable_steps),
+    Checker("children and signals", workflows.children_and_signals),
+    Checker("wake-up", workflows.wake_up),
+    Checker("notifications", workflows.notifications),
+)
+WORKFLOW_PROMISES = tuple(checker.name for checker in _OF_WORKFLOWS)
 CHECKERS = (
     Checker("not vacuous", serving.not_vacuous),
     Checker("witness", witness),
@@ -42,6 +50,7 @@ CHECKERS = (
     Checker("replicas", nodes.replicas),
     Checker("raft", nodes.raft),
     Checker("liveness", serving.liveness),
+    *_OF_WORKFLOWS,
 )
 
 

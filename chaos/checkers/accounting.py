@@ -52,6 +52,7 @@ def account(evidence: Evidence) -> Account:
         if row.type is Type.OK:
             acknowledged.setdefault(row.task_id or "", row)
     attempted = {row.task_id for row in asked if row.type is not Type.FAIL}
+    attempted |= evidence.workflows.created
     final = evidence.final or {}
     # A task that had ended may be gone: its retention is over, or somebody has deleted it.
     removed = {

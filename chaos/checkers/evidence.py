@@ -50,6 +50,63 @@ class Fault(NamedTuple):
     bites: Mapping[str, int]
 
 
+class FunctionCall(NamedTuple):
+    """A worker began to run the function of a step."""
+
+    task_id: str
+    lease_token: int
+    step: str
+    step_key: str
+
+
+class StepResult(NamedTuple):
+    """A handler got the result of a step, and went on."""
+
+    task_id: str
+    lease_token: int
+    step: str
+    result: str
+
+
+class SeenStep(NamedTuple):
+    """A step, as a reader saw it."""
+
+    name: str
+    status: str
+    result: str | None = None
+    error: str | None = None
+    task_id: str | None = None
+    position: int | None = None
+
+
+class StepList(NamedTuple):
+    """All steps that a task had at one log index."""
+
+    task_id: str
+    log_index: int
+    steps: tuple[SeenStep, ...]
+    blocked_on: tuple[str, ...] | None = None  # None if the task is not known to be blocked.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workflows:
+    """What a run has recorded about workflows. Signals are in the history."""
+
+    calls: Sequence[FunctionCall] = ()
+    results: Sequence[StepResult] = ()
+    lists: Sequence[StepList] = ()
+    parents: Mapping[str, str] = field(default_factory=dict)  # Of all children.
+    # For each task with `notify`, the statuses that it names.
+    notify: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    # For each delivery task, the id and the status of the task whose end it reports.
+    deliveries: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+
+    @property
+    def created(self) -> set[str]:
+        """The tasks that no client has submitted."""
+        return {*self.parents, *self.deliveries}
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Evidence:
     """The record of a run. If a field is empty, the checkers that need it are inconclusive."""
@@ -69,4 +126,5 @@ class Evidence:
     nodes: Sequence[str] = ()
     workers: Sequence[str] = ()
     worker_runs: Sequence[WorkerRun] = ()
+    workflows: Workflows = field(default_factory=Workflows)
     floor: int = 1  # The run is inconclusive if fewer than this many requests succeeded.

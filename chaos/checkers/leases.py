@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from quorate.chaos.checkers.events import ENDS_LEASE, KEEPS_STATUS, shows_steps
 from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
 from quorate.chaos.lab.history import Type
@@ -18,9 +19,6 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import AGEING_MS
 from quorate.cluster.state_machine.new_task import PRIORITY_NORMAL
 
-_ENDS_LEASE = frozenset(
-    {"completed", "failed", "cancelled", "expired", "retrying", "snoozed", "released", "removed"}
-)
 _OUTCOME_VERBS = frozenset({"complete", "fail", "release"})
 
 
@@ -35,7 +33,7 @@ def fence(evidence: Evidence) -> Verdict:
         token, task_id = event.lease_token, event.task_id
         if token is None or task_id is None:
             continue
-        if event.kind in _ENDS_LEASE:
+        if event.kind in ENDS_LEASE:
             ended[task_id, event.index].append(event)
         if event.kind == "leased":
             leases += 1
@@ -79,7 +77,7 @@ def lease(evidence: Evidence) -> Verdict:
                 why = f"task {task_id} had two leases at the same time"
                 return broken(leases, why, holder[task_id], event)
             holder[task_id] = event
-        elif event.kind in _ENDS_LEASE:
+        elif event.kind in ENDS_LEASE:
             holder.pop(task_id, None)
     return held(leases) if leases else inconclusive(0, "nothing was leased")
 
@@ -126,7 +124,7 @@ class _Suspects:
             return
         if event.kind == "leased" and task_id in self._suspects:
             self._workers[task_id] = event.worker_id
-        elif event.kind in _ENDS_LEASE:
+        elif event.kind in ENDS_LEASE:
             self._workers.pop(task_id, None)
         if event.kind == "failed" and event.worker_id in self._lost_workers:
             self._suspects.add(task_id)
@@ -155,12 +153,19 @@ class _Queues:
         self._latest: dict[str, _Waiting] = {}
         self._waiting: set[str] = set()  # Without the suspects.
         self._suspects = _Suspects()
+        self._with_steps: set[str] = set()
 
     def note(self, event: Event) -> None:
         """Update the positions with the next event."""
         self._suspects.note(event)
         task_id = event.task_id
         if task_id is None or task_id not in self._asked:
+            return
+        if shows_steps(event):
+            self._with_steps.add(task_id)
+        elif event.kind == "removed":
+            self._with_steps.discard(task_id)
+        if event.kind in KEEPS_STATUS:
             return
         if event.status != "pending" or event.kind == "removed":
             self._waiting.discard(task_id)
@@ -180,7 +185,9 @@ class _Queues:
     def _enqueue(self, task_id: str, event: Event) -> None:
         needs, priority = self._asked[task_id]
         # Only the event names the queue for certain: the options of the task's type may choose it.
-        sub_queue = self._sub_queues[task_id] = (event.queue, *needs)
+        # Tasks with steps need other workers, and may take the turn of a new task of any age.
+        started = priority if task_id in self._with_steps else None
+        sub_queue = self._sub_queues[task_id] = (event.queue, started, *needs)
         turn_ms = event.time_ms - priority * AGEING_MS
         back = _Waiting(turn_ms, (event.index, event.offset), task_id, priority)
         if event.kind != "released" or task_id not in self._latest:
@@ -245,7 +252,7 @@ def _clears_suspect(event: Event) -> bool:
     """
     if event.kind == "released":
         return event.error is None
-    return event.kind in _ENDS_LEASE and event.error != _TIMEOUT
+    return event.kind in ENDS_LEASE and event.error != _TIMEOUT
 
 
 def _is_before(one: _Waiting, other: _Waiting) -> bool:

@@ -49,21 +49,22 @@ class Unrecorded(NamedTuple):
     """What may have happened to a task without a recorded request."""
 
     completion: bool  # No worker that ran the task recorded its requests.
-    submission: bool  # A schedule submitted the task.
+    submission: bool  # A schedule, a parent or `notify` created the task.
     removal: bool  # An event says that the task was removed, so its id can be used again.
 
 
 def linearizable(evidence: Evidence) -> Verdict:
     """The requests to a task appear to run one at a time, in an order consistent with real time."""
     by_task = _by_task(evidence.rows)
-    scheduled = {event.task_id for event in evidence.events if event.schedule is not None}
+    created = {event.task_id for event in evidence.events if event.schedule is not None}
+    created |= evidence.workflows.created
     removed = {event.task_id for event in evidence.events if event.kind == "removed"}
     given_up: list[str] = []
     checked = 0
     for task_id, rows in by_task.items():
         checked += len(rows)
         unrecorded = Unrecorded(
-            completion=False, submission=task_id in scheduled, removal=task_id in removed
+            completion=False, submission=task_id in created, removal=task_id in removed
         )
         answer = _explain(rows, unrecorded)
         if answer is None:

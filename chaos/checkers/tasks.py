@@ -28,14 +28,13 @@ LEGAL: Mapping[str | None, frozenset[str]] = {
     # A pending task can end without a new lease: if its worker was declared lost, a late result
     # from that worker is still accepted until the task is leased again.
     "pending": frozenset({"processing", "cancelled", "expired", "completed", "failed", "retrying"}),
-    "processing": frozenset(
-        {"processing", "pending", "retrying", "completed", "failed", "cancelled", "expired"}
-    ),
+    "processing": FINAL | {"processing", "pending", "retrying", "blocked"},
     "retrying": frozenset({"pending", "cancelled", "expired"}),
     "completed": frozenset(),
-    "failed": frozenset({"pending"}),
-    "cancelled": frozenset({"pending"}),
-    "expired": frozenset({"pending"}),
+    # A retried task may have to wait for its dependencies again.
+    "failed": frozenset({"pending", "blocked"}),
+    "cancelled": frozenset({"pending", "blocked"}),
+    "expired": frozenset({"pending", "blocked"}),
 }
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorate.chaos.experiments import (
     flip_one_bit,
+    interrupt_a_saga,
     kill_a_worker,
     kill_the_leader,
     kill_the_majority,
@@ -38,6 +39,7 @@ SHEETS: dict[str, Sheet] = {
         kill_the_leader,
         rolling_restart,
         kill_the_majority,
+        interrupt_a_saga,
         network_partition,
         leader_in_the_minority,
         one_way_cut,

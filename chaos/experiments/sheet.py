@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from quorate.chaos.checkers import CHECKERS
+from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.setting import USUAL, Setting
 
-# The checkers that an experiment must pass by default. Two are left out: "witness" needs the nodes'
-# logs, which a run on real processes does not read, and "idempotent" needs repeated requests, which
-# only some experiments send.
+# The checkers that an experiment must pass by default. "witness" needs the nodes' logs, which a run
+# on real processes does not read. Only some experiments repeat requests or run workflows.
 PROMISES = tuple(
-    checker.name for checker in CHECKERS if checker.name not in ("witness", "idempotent")
+    checker.name
+    for checker in CHECKERS
+    if checker.name not in ("witness", "idempotent", *WORKFLOW_PROMISES)
 )
 
 

@@ -181,6 +181,8 @@ class TestCluster:
         async for told in source:
             position = positions.check(told["position"]).position
             members = {name: told[name] for name in Event._fields if name in told}
+            if told["kind"] == "step":
+                members["error"] = told["step"]  # Where the state machine keeps the name.
             place = {"offset": position.offset, "time_ms": told["time"]}
             async with self._arrived:
                 self.events.append(Event(**(members | place)))

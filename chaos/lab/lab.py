@@ -15,8 +15,9 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from quorate.chaos.checkers.accounting import FINAL, account
-from quorate.chaos.checkers.evidence import Evidence
+from quorate.chaos.checkers.evidence import Evidence, Workflows
 from quorate.chaos.checkers.serving import IN_A_ROW, PROBE
+from quorate.chaos.lab import sagas
 from quorate.chaos.lab.faults import FaultInjector
 from quorate.chaos.lab.history import Row, Type
 from quorate.chaos.lab.recording_client import Process
@@ -46,6 +47,7 @@ class Lab(FaultInjector):
     markers: set[str] = field(default_factory=set)
     is_drained: bool = False  # See `Evidence`.
     has_all_events: bool = False
+    workflows: Workflows = field(default_factory=Workflows)
     start_seconds: ClassVar[float] = START_SECONDS
 
     @asynccontextmanager
@@ -135,6 +137,8 @@ class Lab(FaultInjector):
             raise
         await self._drain()
         self.is_drained = True
+        if self.setting.has_sagas:
+            self.workflows = await sagas.collect(self)
         await self._see_events()
         self.has_all_events = True
 
@@ -229,6 +233,7 @@ class Lab(FaultInjector):
                 ),
                 self.sessions,
             ),
+            workflows=self.workflows,
             floor=50,
         )
 

@@ -127,6 +127,7 @@ _SUBMITTED = (
     "timeout",
     "ttl",
     "retention",
+    "notify",
 )
 
 
@@ -143,6 +144,11 @@ def _outcome(verb: str, *members: str) -> Callable[[Mapping[str, Any]], HttpRequ
     return request
 
 
+def _signal(args: Mapping[str, Any]) -> HttpRequest:
+    body = {"data": args["data"], "id": args["data"]}  # The checkers know a signal by its data.
+    return HttpRequest("POST", f"{_path(args)}/signals/{quote(args['name'])}", body)
+
+
 def _path(args: Mapping[str, Any]) -> str:
     return f"/tasks/{quote(args['id'])}"
 
@@ -152,6 +158,8 @@ _REQUESTS: Mapping[str, Callable[[Mapping[str, Any]], HttpRequest]] = {
     "task": _task,
     "cancel": lambda args: HttpRequest("DELETE", _path(args)),
     "retry": lambda args: HttpRequest("POST", f"{_path(args)}/retry"),
+    "signal": _signal,
+    "steps": lambda args: HttpRequest("GET", f"{_path(args)}/steps"),
     "complete": _outcome("complete", "result"),
     "fail": _outcome("fail", "error", "retry"),
     "release": _outcome("release"),
@@ -191,6 +199,8 @@ def _told(*members: str) -> Callable[[Mapping[str, Any], Mapping[str, Any]], dic
 
 _ANSWERS: Mapping[str, Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, Any]]] = {
     "submit": _submitted,
+    "signal": lambda body, _args: {"step": body["step"], "duplicate": bool(body.get("duplicate"))},
+    "steps": _told("steps"),
     "register": _told("worker_id", "heartbeat_seconds"),
     "lease": _leased,
     "heartbeat": _told("cancel", "lost"),

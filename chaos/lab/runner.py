@@ -61,6 +61,7 @@ def hosted(setting: Setting, place: ClusterSite) -> Iterator[Target]:
                 workers=setting.workers,
                 http_port=place.http_port,
                 raft_port=place.raft_port,
+                modules=setting.modules,
                 slots=setting.slots,
                 lease_seconds=setting.lease_seconds,
                 election_seconds=ELECTION_SECONDS * setting.pace,

@@ -19,6 +19,13 @@ class Setting(NamedTuple):
     are_requests_keyed: bool = True  # Clients retry with the same idempotency key.
     is_operator_patient: bool = True  # In a rolling restart, the operator waits for each node.
     are_disks_kept: bool = True  # A restarted node still has its data directory.
+    has_sagas: bool = False  # Workers also serve `saga_tasks.py`, and the checkers examine steps.
+
+    @property
+    def modules(self) -> tuple[str, ...]:
+        """The handler modules of the workers. Without any, they serve the built-in task types."""
+        both = "quorate.node.worker.builtin_tasks", "quorate.chaos.lab.saga_tasks"
+        return both if self.has_sagas else ()
 
     def at_teaching_pace(self) -> Setting:
         """Return a copy in which elections and heartbeats take ten times as long."""

@@ -7,7 +7,11 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.events import Event
 
-ENDS = frozenset({"completed", "failed", "retrying", "snoozed", "released", "cancelled", "expired"})
+PAUSES = frozenset({"blocked", "restarted"})  # A workflow's run has done its part.
+ENDS = (
+    frozenset({"completed", "failed", "retrying", "snoozed", "released", "cancelled", "expired"})
+    | PAUSES
+)
 UNFINISHED = "unfinished"  # The task was still running when the recording stopped.
 
 

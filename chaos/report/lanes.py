@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from quorate.chaos.checkers.evidence import EVERYONE, Evidence, Fault, Sight
 from quorate.chaos.lab.history import Row, longest_outage
-from quorate.chaos.lab.worker_runs import UNFINISHED, WorkerRun
+from quorate.chaos.lab.worker_runs import PAUSES, UNFINISHED, WorkerRun
 from quorate.chaos.report import chart, marks
 from quorate.chaos.report.chart import LEFT, Scale, Span
 from quorate.chaos.report.markup import Html, join, tag
@@ -140,7 +140,7 @@ def run_class(run: WorkerRun) -> str:
     """The CSS class of the bar that shows *run*."""
     if run.how in ("released", UNFINISHED):
         return "lost"
-    return "done" if run.how == "completed" else "ended"
+    return "done" if run.how in ("completed", *PAUSES) else "ended"
 
 
 def _placed(spans: Iterable[tuple[float, float, T]]) -> list[tuple[int, float, float, T]]:

@@ -27,6 +27,8 @@ def witness_told(witness: Any) -> str:
             return _row(witness)
         case Event():
             members = {name: getattr(witness, name) for name in _TO_BE_READ}
+            if witness.kind == "step":
+                members["name"] = members.pop("error")
             told = ", ".join(f"{name} {value}" for name, value in members.items() if value)
             return f"entry {witness.index}, term {witness.term}: {witness.kind}, {told}"
         case Sight():

@@ -75,6 +75,7 @@ _SIMPLER: tuple[Callable[[Plan], Plan], ...] = (
     _earlier,
     lambda plan: replace(plan, readers=0),
     lambda plan: replace(plan, workers=0),
+    lambda plan: replace(plan, workflow_users=0, step_workers=0),
     lambda plan: replace(plan, submitters=1),
     lambda plan: replace(plan, burst=1),
     lambda plan: replace(plan, payload_bytes=16),

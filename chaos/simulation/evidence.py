@@ -6,20 +6,28 @@ events, and what nodes report and log.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+import msgpack
+
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence
+from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
 from quorate.chaos.lab.history import FOREVER, Row, Type
-from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
+from quorate.chaos.simulation.clients.programs import DELIVERY
+from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.invariants.workflows import Change
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.payloads import JSON
 from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.step_values import StepPage
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -28,6 +36,8 @@ from quorate.cluster.state_machine.tasks.commands import (
     Retry,
     Submit,
 )
+from quorate.cluster.state_machine.workflows.commands import Signal
+from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 _TYPES = {Outcome.OK: Type.OK, Outcome.FAIL: Type.FAIL}
 _VERBS: dict[type[Command[Any]], str] = {
@@ -43,13 +53,19 @@ _DONE = "done"
 
 
 def evidence_of(
-    cluster: Cluster, attempts: Sequence[Attempt], events: Sequence[Event], probed: Sequence[str]
+    cluster: Cluster,
+    history: History,
+    events: Sequence[Event],
+    probed: Sequence[str],
+    changes: Sequence[Change],
 ) -> Evidence:
     """Return the record of a finished run. *probed* names the nodes that had to serve at its end.
 
     A simulated run ends before its queues are drained, so unfinished tasks are no violation.
     """
-    observer = cluster.judge.observer
+    observer, attempts = cluster.judge.observer, history.attempts
+    machines = [node.replica.machine for node in cluster.nodes if node.replica is not None]
+    machine = max(machines, key=lambda each: each.applied_index, default=None)
     rows = [row for number, each in enumerate(attempts) for row in _rows(number, each)]
     rows += _bulk_retries(attempts, events)
     return Evidence(
@@ -59,7 +75,8 @@ def evidence_of(
         sights=observer.sights,
         faults=observer.faults,
         begun_anew=observer.begun_anew,
-        final=_final(cluster, rows, _purged(attempts, events)),
+        final={} if machine is None else _final(machine, rows, _purged(attempts, events)),
+        workflows=_workflows(machine or StateMachine(), history, changes),
         is_drained=False,
         healed=cluster.plan.seconds,
         nodes=probed,
@@ -90,6 +107,9 @@ def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
             args |= {"lease_token": asked.lease_token, "result": _DONE}
         reply = is_ok and {"status": str(value.status), "duplicate": value.is_duplicate}
         yield row(_VERBS[type(asked)], args, reply)
+    elif isinstance(asked, Signal):
+        args = {"id": asked.task_id, "name": asked.name, "data": asked.payload.decode()}
+        yield row("signal", args, is_ok and {"step": value.step, "duplicate": value.is_duplicate})
     elif isinstance(asked, GetTask):
         status = None if value is None else str(value.status)
         seen = {"status": status, "result": _DONE if status == "completed" else None}
@@ -151,16 +171,12 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
 
 
 def _final(
-    cluster: Cluster, rows: Sequence[Row], purged: set[str | None]
+    machine: StateMachine, rows: Sequence[Row], purged: set[str | None]
 ) -> Mapping[str, str | None]:
-    """Return the status of each submitted task, from the node with the highest applied index.
+    """Return the status of each submitted task.
 
     The status is None if the task does not exist. Tasks that were purged are left out.
     """
-    serving = [node.replica for node in cluster.nodes if node.replica is not None]
-    if not serving:
-        return {}
-    machine = max(serving, key=lambda replica: replica.machine.applied_index).machine
     views = {
         row.args["id"]: machine.answer(GetTask(row.args["id"])) for row in rows if row.f == "submit"
     }
@@ -169,3 +185,45 @@ def _final(
         for task_id, view in views.items()
         if view is not None or task_id not in purged
     }
+
+
+def _workflows(machine: StateMachine, history: History, changes: Sequence[Change]) -> Workflows:
+    """What clients and handlers saw of workflows, and the steps that *machine* has at the end."""
+    tasks = {task.id: task for change in changes for task in change.after.values()}
+    lists = [
+        _step_list(each.asked.task_id, each.index, each.value)
+        for each in history.attempts
+        if isinstance(each.value, StepPage) and each.value.after is None and not each.value.more
+    ]
+    parents, notify, deliveries = {}, {}, {}
+    for task in tasks.values():
+        view, page = machine.answer(GetTask(task.id)), machine.answer(GetSteps(task.id))
+        if view is not None and page is not None:
+            blocked_on = view.blocked_on if view.status == "blocked" else None
+            listed = _step_list(task.id, machine.applied_index, page)
+            lists.append(listed._replace(blocked_on=blocked_on))
+        if task.extras.parent is not None:
+            parents[task.id] = task.extras.parent
+        if task.spec.type == DELIVERY:
+            end = (json.loads if task.spec.content_type == JSON else msgpack.unpackb)(task.payload)
+            deliveries[task.id] = end["id"], end["status"]
+        elif task.spec.notify is not None:
+            notify[task.id] = task.spec.notify.on
+    return Workflows(
+        calls=history.calls,
+        results=history.results,
+        lists=lists,
+        parents=parents,
+        notify=notify,
+        deliveries=deliveries,
+    )
+
+
+def _step_list(task_id: str, index: int, page: StepPage) -> StepList:
+    steps = []
+    for step in page.steps:
+        result = None if step.result is None else step.result.decode()
+        steps.append(
+            SeenStep(step.name, step.status, result, step.error, step.task_id, step.position)
+        )
+    return StepList(task_id, index, tuple(steps))

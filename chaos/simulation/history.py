@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from quorate.chaos.checkers.evidence import FunctionCall, StepResult
+
 
 class Outcome(StrEnum):
     """What a client knows about the result of an attempt."""
@@ -49,9 +51,11 @@ class Attempt:
 
 @dataclass(slots=True)
 class History:
-    """All attempts, in the order in which they started."""
+    """All attempts, in the order in which they started, and what handlers did with steps."""
 
     attempts: list[Attempt] = field(default_factory=list)
+    calls: list[FunctionCall] = field(default_factory=list)
+    results: list[StepResult] = field(default_factory=list)
 
     def count(self, outcome: Outcome, *kinds: RequestKind) -> int:
         """Count the attempts with *outcome*. If *kinds* are given, count only such requests."""

@@ -27,6 +27,11 @@ PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
 ORDINARY = "ordinary"
 # No fault starts before this time, so that the cluster can elect its first leader.
 FIRST_FAULT_SECONDS = 1.0
+# Seeds from this one on draw from all profiles, and many of their ordinary plans have workflows.
+# Tests and exercises name lower seeds, so those keep their plans.
+ALL_FEATURES_FROM = 10_000
+WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
+UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +68,10 @@ class Plan:
     chosen_retries: float = 0.0
     emitters: int = 0  # Further workers, whose handlers emit values and log lines.
     followers: int = 0  # Clients that read what those send.
+    workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
+    step_workers: int = 0  # Further workers, which can run steps.
+    # Whether each node has the previous version of the rules until the fault `upgrade` hits it.
+    is_upgraded: bool = False
 
     def as_json(self) -> dict[str, Any]:
         """The plan as JSON-compatible values, for saving to a file."""
@@ -107,7 +116,8 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
     # Choose the profile with a separate random generator, so that this choice does not change the
     # plans that have no profile.
     roll = dice(seed, "theme")
-    drawn_profile = roll.choice(DRAWN) if roll.random() < PROFILED else ORDINARY
+    profiles = DRAWN if seed < ALL_FEATURES_FROM else sorted(PROFILES)
+    drawn_profile = roll.choice(profiles) if roll.random() < PROFILED else ORDINARY
     profile = profile or drawn_profile
     if profile == ORDINARY or (nodes is not None and nodes < PROFILED_NODES_MIN):
         return _ordinary(plan)
@@ -123,6 +133,9 @@ def _ordinary(plan: Plan) -> Plan:
     pace = roll.choice((0.3, 1.0, 3.0))
     schedulers = dice(plan.seed, "schedulers").choice((0, 0, 1))
     limiters = dice(plan.seed, "limiters").choice((0, 0, 1))
+    features = dice(plan.seed, "workflows")
+    if plan.seed >= ALL_FEATURES_FROM and features.random() < WITH_WORKFLOWS:
+        plan = replace(plan, workflow_users=1, step_workers=2, is_upgraded=features.random() < 0.15)
     faults = schedule(plan, fault_generators, pace, roll)
     return replace(plan, schedulers=schedulers, limiters=limiters, faults=faults)
 
@@ -145,6 +158,8 @@ def schedule(
     """Generate faults, *pace* seconds apart on average, for the duration of the plan."""
     names = [f"node{number}" for number in range(1, plan.nodes + 1)]
     faults: list[Fault] = []
+    if plan.is_upgraded:
+        faults += [Fault(roll.uniform(*UPGRADE_SECONDS), "upgrade", (name,)) for name in names]
     at = FIRST_FAULT_SECONDS
     while True:
         at += roll.expovariate(1 / pace)

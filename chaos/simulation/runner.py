@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from quorate.chaos.checkers import Evidence, check
@@ -28,7 +28,9 @@ from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
+from quorate.chaos.simulation.clients.step_worker import StepWorker
 from quorate.chaos.simulation.clients.worker import Worker
+from quorate.chaos.simulation.clients.workflow_user import WorkflowUser
 from quorate.chaos.simulation.evidence import evidence_of
 from quorate.chaos.simulation.history import History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import World, dice
@@ -37,6 +39,7 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
+from quorate.chaos.simulation.invariants.workflows import Change, changes_of, judge_workflows
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster.raft import log_replication
 from quorate.cluster.state_machine.new_task import NewTask
@@ -146,7 +149,12 @@ class Simulation:
     def evidence(self) -> Evidence:
         """Return the record of the finished run, for the checkers of real runs."""
         events = events_of(self.judge.ledger)
-        return evidence_of(self.cluster, self.history.attempts, events, self._probed)
+        return evidence_of(self.cluster, self.history, events, self._probed, self._changes)
+
+    @cached_property
+    def _changes(self) -> list[Change]:
+        """What each command of the finished run did, if the run has workflows."""
+        return changes_of(self.judge.ledger) if self.plan.workflow_users else []
 
     def _ask_checkers(self) -> None:
         for name, verdict in check(self.evidence()).items():
@@ -157,6 +165,7 @@ class Simulation:
         changes, orders = self.judge.members.changes(), self.cluster.operator.orders
         return [
             *judge_orders(changes, orders),
+            *judge_workflows(self._changes),
             *judge_history(self.judge.ledger, self.history.attempts, seconds=self.world.now),
         ]
 
@@ -251,6 +260,8 @@ class Simulation:
             (Deployer, plan.deployers),
             (Emitter, plan.emitters),
             (Follower, plan.followers),
+            (WorkflowUser, plan.workflow_users),
+            (StepWorker, plan.step_workers),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):

@@ -23,7 +23,7 @@ class WorkloadProfile(NamedTuple):
     fault_generators: tuple[FaultGenerator, ...]
     pace: Seconds  # The mean time between two faults is drawn from this range.
     shape: Mapping[str, tuple[Any, ...]]  # Fields of the plan, and the values to choose from.
-    # Whether seeds draw the profile by themselves. One more such profile changes their runs.
+    # Whether seeds below `plan.ALL_FEATURES_FROM` draw it. One more changes their runs.
     is_drawn: bool = True
 
 
@@ -176,6 +176,28 @@ PROFILES: dict[str, WorkloadProfile] = {
             "payload_bytes": (16,),
             "lease_seconds": (1.5, 4.0),
             "snapshot_bytes": (40_000,),
+        },
+        is_drawn=False,
+    ),
+    "workflows": WorkloadProfile(
+        "workflows run, and are signalled, cancelled and retried, while workers and nodes fail",
+        (generators.change_leader, generators.kill, generators.kill, generators.power_cut),
+        (5.0, 9.0),
+        {
+            "nodes": (1, 3),
+            "seconds": (24.0,),  # No worker is declared lost in the first 15 s.
+            "submitters": (0, 1),
+            "workers": (0, 1),
+            "step_workers": (2, 3),
+            "workflow_users": (1, 2),
+            "readers": (0,),
+            "limiters": (0, 0, 1),
+            "is_upgraded": (False, False, False, True),
+            "pause_seconds": (0.3, 0.6),
+            "burst": (1,),
+            "payload_bytes": (16,),
+            "lease_seconds": (1.5, 4.0),
+            "snapshot_bytes": (4_000, 40_000),
         },
         is_drawn=False,
     ),
@@ -486,4 +508,10 @@ PROFILES: dict[str, WorkloadProfile] = {
         },
     ),
 }
+PROFILES["snoozed-restarts"] = PROFILES["snoozed"]._replace(
+    why="nodes restart from their snapshots while limits are paused",
+    fault_generators=(generators.kill,),
+    pace=(0.8, 1.5),
+    shape={**PROFILES["snoozed"].shape, "chosen_retries": (0.9,), "snapshot_bytes": (1_000,)},
+)
 DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

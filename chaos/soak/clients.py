@@ -14,6 +14,7 @@ from typing import Any
 from quorate.chaos.lab.history import Type
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
+from quorate.chaos.lab.sagas import Customer
 from quorate.gateway.wire.ids import new_id
 
 # Only the workers in `workers.py` serve this queue, and all their requests are recorded.
@@ -23,6 +24,21 @@ REMEMBERED = 30
 KEYED_SHARE = 0.2
 _LEVELS = (1, 4, 4, 4, 7, 9)
 _WHAT = {"submit": 45, "again": 5, "task": 30, "stale": 5, "cancel": 8, "retry": 7}
+
+
+async def place_orders(lab: Lab, pause_seconds: float) -> None:
+    """Start one saga after another until cancelled. Some get no approval in time."""
+    rng = random.Random(f"{lab.seed} orders")
+    process = Process("customer")
+    while True:
+        customer = Customer(lab, process)
+        await customer.order(
+            is_covered=rng.random() < 0.7,
+            approval_seconds=rng.uniform(0.1, 3.0),
+            last_step_seconds=rng.uniform(0, 1.0),
+        )
+        await asyncio.sleep(rng.uniform(0, 10) * pause_seconds)
+        await customer.approve()
 
 
 class Client:

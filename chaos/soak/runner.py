@@ -30,7 +30,8 @@ from quorate.chaos.experiments import Setting
 from quorate.chaos.lab.cluster import Expectation, OutputLine
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.runner import ClusterSite, hosted
-from quorate.chaos.soak.clients import Client
+from quorate.chaos.lab.saga_tasks import DELIVERY
+from quorate.chaos.soak.clients import Client, place_orders
 from quorate.chaos.soak.effective_faults import toothless, without_toothless
 from quorate.chaos.soak.injector import Injector
 from quorate.chaos.soak.schedule import Planned, draw
@@ -50,7 +51,7 @@ LOOK_SECONDS = 0.5
 TRACEBACK = "Traceback (most recent call last)"
 FINISHED = "the soak runs to its end"
 HERE = ClusterSite()
-SETTING = Setting(workers=3)
+SETTING = Setting(workers=3, has_sagas=True)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -131,14 +132,18 @@ class SoakLab(Lab):
         rows = self.recorder.history()
         asked = {row.task_id for row in rows if row.f == "submit" and row.task_id is not None}
         async with Reader(",".join(self.target.urls.values())) as reader:
-            told = {task["id"]: task["status"] async for task in reader.tasks()}
+            told = {
+                task["id"]: task["status"]
+                async for task in reader.tasks()
+                if task["parent"] is None and task["type"] != DELIVERY
+            }
             workers = [
                 {name: worker[name] for name in ("name", "status", "queues", "current_tasks")}
                 for worker in await reader.workers()
                 if worker["status"] != "lost"
             ]
         # Include tasks whose submission failed, to check that they do not exist. Also include
-        # listed tasks that no client submitted.
+        # listed tasks that no client submitted, unless the cluster creates such tasks itself.
         self.final = {task_id: told.get(task_id) for task_id in asked | told.keys()}
         left = Counter(
             status for status in self.final.values() if status is not None and status not in FINAL
@@ -213,7 +218,7 @@ async def _run(
     clients = [Client(lab, each, pause_seconds=pause) for each in range(CLIENTS)]
     async with _running(worker.run() for worker in workers):
         try:
-            async with _running(client.run() for client in clients):
+            async with _running([place_orders(lab, pause), *(each.run() for each in clients)]):
                 began = lab.now()
                 await injector.run(schedule, began=began)
                 await asyncio.sleep(max(0.0, began + seconds - lab.now()))

@@ -112,6 +112,7 @@ def overrides(plan: Plan) -> dict[str, Any]:
     hosts = ipaddress.ip_network(plan.raft_subnet).hosts()
     addresses = dict(zip(plan.nodes, list(hosts)[_FIRST_HOST:], strict=False))
     urls = ",".join(f"http://{node}:{HTTP_PORT}" for node in plan.nodes)
+    worker = {"command": ["worker", *plan.setting.modules], "environment": {"QUORATE_URL": urls}}
     return {
         "services": {
             # Addresses are fixed, so that no other container gets the address of a stopped node.
@@ -123,7 +124,7 @@ def overrides(plan: Plan) -> dict[str, Any]:
             }
             for node in plan.nodes
         }
-        | {"worker": {"environment": {"QUORATE_URL": urls}}},
+        | {"worker": worker},
         # Repeat all settings of the network, because docker-compose does not merge this definition
         # with the one in docker-compose.yml.
         "networks": {

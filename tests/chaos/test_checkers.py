@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.checkers import CHECKERS, Evidence, check
+from quorate.chaos.checkers import CHECKERS, WORKFLOW_PROMISES, Evidence, check
 from quorate.chaos.checkers.evidence import ENDED, EVERYONE, REPLACED, STOPPED, Fault, Sight
 from quorate.chaos.checkers.verdicts import Status, worst
 from quorate.chaos.lab.history import Row, Type
@@ -37,6 +37,8 @@ def test_every_promise_holds_of_a_run_of_the_real_machine(
     seed: int, rules: int, losses: int
 ) -> None:
     verdicts = check(StagedRun(seed=seed, rules=rules).run(300, losses=losses).evidence())
+    for name in WORKFLOW_PROMISES:  # These runs have no workflows.
+        assert verdicts.pop(name).status is Status.INCONCLUSIVE
     if rules == 3:
         # These rules suspect a task after one loss. Checked clusters always have the newest rules.
         del verdicts["order and priority"]

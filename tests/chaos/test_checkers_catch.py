@@ -40,6 +40,16 @@ CAUGHT = (
     ("skip-the-fsync", "total queue"),
     ("submit-ids-forgotten", "total queue"),
     ("tear-is-kept", "total queue"),
+    ("leases-without-steps", "saved steps"),
+    ("step-keys-reused", "saved steps"),
+    ("late-children-count", "stable steps"),
+    ("children-doubled", "children and signals"),
+    ("signals-stored-twice", "children and signals"),
+    ("signals-swapped", "children and signals"),
+    ("earlier-ends-missed", "wake-up"),
+    ("expired-children-missed", "wake-up"),
+    ("deliveries-notify", "notifications"),
+    ("expiries-unreported", "notifications"),
     ("vote-for-anyone", "replicas"),
 )
 
@@ -61,7 +71,13 @@ _UNTRIED = "no seed is known in which a checker sees it"
 _UNSCHEDULED = "the history does not say when a schedule should submit its tasks"
 _UNCHOSEN = "the history does not record origins, or the retries that handlers choose"
 _UNREAD = "the history does not record output and logs"
+_UNSTEPPED = "the history does not record what workers add and wait for, nor all options"
 UNSEEN = {
+    **{
+        name: _UNSTEPPED
+        for name, bug in bugs().items()
+        if bug.profile == "workflows" and name not in dict(CAUGHT)
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

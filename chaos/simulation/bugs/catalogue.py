@@ -17,6 +17,7 @@ from quorate.chaos.simulation.bugs import (
     replica,
     retries,
     schedules,
+    workflows,
 )
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 
@@ -32,6 +33,7 @@ SOURCES = (  # Importing these modules fills the catalogue.
     queues,
     retries,
     schedules,
+    workflows,
 )
 
 

@@ -105,7 +105,9 @@ def _pauses_not_resumed(stack: ExitStack) -> None:
     replace_command(stack, ResumeLimit, constant(Noted(is_news=True)))
 
 
-@planted("pauses-lost-in-snapshots", removes="a snapshot holds the pauses", profile=PROFILE)
+@planted(
+    "pauses-lost-in-snapshots", removes="a snapshot holds the pauses", profile="snoozed-restarts"
+)
 def _pauses_lost_in_snapshots(stack: ExitStack) -> None:
     skip_sections(stack, "pauses")
 

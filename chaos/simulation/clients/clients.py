@@ -276,7 +276,7 @@ def tag_of(command: Command[Any]) -> str | None:
         case Register():
             return command.name
         case Complete():
-            return command.result.decode()
+            return command.result.decode().rstrip()
         case Fail():
             return command.error
         case _:

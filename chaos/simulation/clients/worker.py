@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
+from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
@@ -48,6 +49,7 @@ class Worker(Client):
 
     pause_seconds = 0.2
     slots = 3
+    runs_steps = False
     _sessions = 0
     # The runs that go on while the worker does other work, each with the time at which it ends.
     _going: dict[Lease, float]
@@ -69,13 +71,16 @@ class Worker(Client):
             home.name,
             code_version=version,
             has_child_processes=self.knows(4) and dice(0, worker_id).random() < IN_PROCESSES,
+            runs_steps=self.runs_steps and self.knows(STEPS_FROM),
         )
-        joined = await self.write_until_known(lambda tag: replace(register, name=tag), node=home)
-        if joined.outcome is not Outcome.OK or isinstance(joined.value, Refused):
+        if not await self._register(register, home):
             return
         epoch = 0
         self._going = {}
         while True:
+            if self.runs_steps and not register.runs_steps and self.knows(STEPS_FROM):
+                register = replace(register, runs_steps=True)  # The cluster has been upgraded.
+                await self._register(register, home)
             if self.dice.random() < DEPLOYED and self.knows(3):
                 await self._set_options()
             epoch += 1
@@ -94,6 +99,10 @@ class Worker(Client):
                 return
             if heartbeat.outcome is not Outcome.OK:
                 home = self.pick()  # The worker connects to another node.
+
+    async def _register(self, command: Register, home: SimulatedNode) -> bool:
+        joined = await self.write_until_known(lambda tag: replace(command, name=tag), node=home)
+        return joined.outcome is Outcome.OK and not isinstance(joined.value, Refused)
 
     async def _pause(self) -> None:
         """Rest between two rounds. During a long task, no rest is so long that its lease ends."""

@@ -16,6 +16,7 @@ from quorate.chaos.simulation.faults.distant_follower import return_from_afar
 from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
 from quorate.chaos.simulation.hosts.network import Link
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.cluster import Cluster
@@ -61,6 +62,15 @@ def stop(cluster: Cluster, name: Argument) -> None:
 
 def start_all(cluster: Cluster) -> None:
     for node in cluster.nodes:
+        node.start()
+
+
+def upgrade(cluster: Cluster, name: Argument) -> None:
+    """Install the newest release on a node, and restart the node if it runs."""
+    node = cluster.named(str(name))
+    node.install(NEWEST_VERSION)
+    if node.is_up:
+        node.kill("upgrade")
         node.start()
 
 
@@ -270,6 +280,6 @@ KINDS: dict[str, Callable[..., None]] = {
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
         damage_then_replace, damage_then_restart, return_from_afar,
-        correct_clock, sleep_all,
+        correct_clock, sleep_all, upgrade,
     )
 }  # fmt: skip

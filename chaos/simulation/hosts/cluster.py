@@ -18,6 +18,7 @@ from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 
@@ -38,6 +39,8 @@ class Cluster:
         self._numbers = count(1)
         names = [self._next_name() for _ in range(plan.nodes)]
         self.nodes = [self._node(name, names) for name in names]
+        for node in self.nodes if plan.is_upgraded else ():
+            node.install(NEWEST_VERSION - 1)
         self.judge.nodes = self.nodes
         self.operator = Operator(world, self)
         self.retired: set[str] = set()  # Nodes whose hosts were removed permanently.

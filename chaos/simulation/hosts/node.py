@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -24,6 +25,7 @@ from quorate.cluster.snapshots.recovery import Recovered
 
 RAFT_PORT = 7000
 SCRUB_SECONDS = 5.0
+UPGRADE_SECONDS = 0.5  # How soon the rules change after all members support newer ones.
 EXIT_SECONDS = 0.01  # Time between the failure of a replica and the exit of its process.
 
 Operation = Callable[[Replica], Awaitable[Any]]
@@ -176,6 +178,12 @@ class SimulatedNode:
             on_error=lambda context: self.witness.went_wrong(self, context),
         )
         self.process.start(self._main())
+
+    def install(self, version: int) -> None:
+        """From its next start on, the node supports the rules up to *version*."""
+        self._settings = replace(
+            self._settings, newest_version=version, upgrade_after_seconds=UPGRADE_SECONDS
+        )
 
     def renew(self) -> None:
         """Start the node. If its disk is damaged, wipe it first, as the error message advises."""

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import Any, NamedTuple
 
+from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
@@ -40,7 +41,6 @@ Finding = tuple[str, str]  # The violated rule, and a description of the violati
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
 _ENDS = ("completed", "failed", "cancelled", "expired", "removed")
-_NO_CHANGE = ("progress", "output", "cancel_requested")
 
 
 class _Submitted(NamedTuple):
@@ -135,11 +135,16 @@ class FlowPromises:
             if task is None:
                 return  # The task was submitted and removed by the same log entry.
             extras = task.extras or NO_EXTRAS
-            new = _Submitted(task.id, task.spec.plain, extras.key, extras.unique)
+            new = _Submitted(
+                task.id, task.spec.plain._replace(has_steps=False), extras.key, extras.unique
+            )
             self._tasks[task.id] = new
             yield from self._check_unique(new)
         submitted = self._tasks.get(event.task_id or "")
-        if submitted is None or event.kind in _NO_CHANGE:
+        if submitted is not None and shows_steps(event):
+            submitted = submitted._replace(spec=submitted.spec._replace(has_steps=True))
+            self._tasks[submitted.id] = submitted
+        if submitted is None or event.kind in KEEPS_STATUS:
             return
         if event.kind == "leased":
             if is_certain and self._version >= SAVINGS_FROM:
@@ -167,9 +172,10 @@ class FlowPromises:
         if task.key is not None:
             line = self._lines[task.spec.queue, task.key]
             is_held = event.kind == "failed" and task.spec.holds_key
+            waits_again = event.kind == "blocked" and event.worker_id is None  # For dependencies.
             if event.status == "pending" and task.id not in line:
                 line.append(task.id)
-            elif has_ended and not is_held and task.id in line:
+            elif (has_ended or waits_again) and not is_held and task.id in line:
                 line.remove(task.id)
         if event.kind == "removed":
             del self._tasks[task.id]
@@ -183,6 +189,7 @@ class FlowPromises:
         others = self._unfinished[key]
         if unique.among is UniqueAmong.WAITING:
             others = [task_id for task_id in others if task_id not in self._running]
+            others = [task_id for task_id in others if not self._tasks[task_id].spec.has_steps]
         if unique.among is not UniqueAmong.RECENT and others:
             yield "a unique task is submitted once", f"{new.id} is equal to {others}"
         if unique.among is UniqueAmong.RECENT:
@@ -313,4 +320,5 @@ class FlowPromises:
 
 def _line_of(spec: TaskSpec) -> tuple[object, ...]:
     """Tasks that are equal in these fields start in the order of priority and arrival."""
-    return spec.queue, spec.tenant, spec.type, spec.requires
+    started = (spec.priority, spec.has_steps) if spec.has_steps or spec.is_child else None
+    return spec.queue, spec.tenant, spec.type, spec.requires, started

@@ -11,13 +11,15 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.suspects import HALVING_FROM, Suspicions
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
-from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report
+from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail, Report
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
@@ -29,7 +31,6 @@ _BLAMED = ("the worker was lost", "its worker was lost")
 # These errors are not reported by a worker, so they do not prove that the worker survived the task.
 # A task that is suspected of killing workers therefore stays suspected.
 _CLEARS_NOBODY = ("timeout", "not delivered", "worker left", _LOST)
-_ENDS = ("completed", "failed", "cancelled", "expired", "retrying", "snoozed", "released")
 
 
 class Losses:
@@ -54,14 +55,16 @@ class Losses:
 
     def hear(self, answered: Sequence[tuple[Command[Any], Any]]) -> None:
         """Count each worker command in this log entry as a heartbeat of that worker."""
-        for command, _ in answered:
+        for command, reply in answered:
             worker = None
             if isinstance(command, Register):
                 self._slots[command.worker_id] = command.slots
                 self._suspicions.registered(command)
+            if isinstance(command, AddSteps) and isinstance(reply, Accepted):
+                self._suspicions.stepped(command, reply)
             if isinstance(command, Register | Heartbeat | Offer):
                 worker = command.worker_id
-            elif isinstance(command, Complete | Fail | Report):
+            elif isinstance(command, Complete | Fail | Report | AddSteps | Suspend | Restart):
                 worker = self._holder.get(command.task_id)
             if worker is not None:
                 self._heard[worker] = self._machine.cluster_time_ms
@@ -84,7 +87,7 @@ class Losses:
             self._suspects[task] = 0
         elif event.kind == "removed":
             self._suspects.pop(task, None)  # A client may submit a new task with this id.
-        elif event.kind in _ENDS:
+        elif event.kind in ENDS_LEASE:
             if self._machine.version == IN_FORCE_FROM:
                 yield from self._ended(event, task)
             self._held[self._holder.pop(task, "")].pop(task, None)

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Release
+from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
 
 OVERRUNS_FROM = 4
 
@@ -62,7 +63,7 @@ class GoingRuns:
         leased = going.leased
         run = leased.task_id, leased.lease_token
         for command in self._commands:
-            if isinstance(command, Complete | Fail | Release):
+            if isinstance(command, Complete | Fail | Release | Suspend | Restart):
                 if (command.task_id, command.lease_token) == run:
                     return True
             elif isinstance(command, CompleteBatch):

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
@@ -23,7 +24,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TaskSpec
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     PurgeQueue,
@@ -40,11 +41,11 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Register,
     ResumeNode,
 )
+from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks.commands import Removed
 
 Answered = Sequence[tuple[Command[Any], Any]]  # An entry's commands with their replies.
 
-DAY_MS = 86_400_000  # How long finished tasks are kept.
 WAITING = (
     *(TaskStatus.SCHEDULED, TaskStatus.BLOCKED),
     *(TaskStatus.PENDING, TaskStatus.RETRYING),
@@ -58,7 +59,7 @@ _CHANGED_BY = {
 }
 _STARTING = PurgeQueue | RetryDead | ActOnTasks  # The commands that start a bulk operation.
 # These kinds of events do not count as a change to the task.
-_NO_CHANGE = ("ready", "progress", "output", "cancel_requested")
+_NO_CHANGE = KEEPS_STATUS | {"ready"}
 
 
 class _Entry(NamedTuple):
@@ -87,18 +88,22 @@ class _Begun(NamedTuple):
     command: PurgeQueue | RetryDead | ActOnTasks
     began: int  # The log index at which the operation began.
 
-    def selects(self, status: str | None, queue: str | None) -> bool:
-        """Whether the operation selects tasks of this *status* in this *queue*."""
-        command = self.command
+    def selects(self, task: _LastSeen, queue: str | None) -> bool:
+        """Whether the operation selects this *task* of this *queue*."""
+        command, status = self.command, task.status
         if isinstance(command, ActOnTasks):
+            if command.action is OperationKind.RETRY and task.spec.is_child:
+                return False
+            if command.action is OperationKind.CANCEL and task.is_cancelling:
+                return False
             wanted = command.filter
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
             return is_wanted and status in _CHANGED_BY[command.action]
         if command.queue not in (None, queue):
             return False
         if isinstance(command, PurgeQueue):
-            return status in WAITING
-        return status == TaskStatus.FAILED
+            return status in WAITING and not task.has_steps
+        return status == TaskStatus.FAILED and not task.spec.is_child
 
     @property
     def removes(self) -> bool:
@@ -116,6 +121,9 @@ class _LastSeen:
     moved: int  # The log index at which the task last changed.
     status: str | None
     moved_ms: int  # The wall time at which the task last changed.
+    spec: TaskSpec
+    has_steps: bool = False
+    is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
 
 
 class Promises:
@@ -174,9 +182,6 @@ class Promises:
             elif isinstance(reply, Draining) and isinstance(command, Drain):
                 self._drained.add(command.worker_id)
 
-    def _is_a_day_old(self, since_ms: int | None) -> bool:
-        return since_ms is not None and self._machine.wall_time_ms - since_ms >= DAY_MS
-
     # Leases and removals.
 
     def _happened(self, event: Event, entry: _Entry) -> Iterator[Finding]:
@@ -213,12 +218,11 @@ class Promises:
             return False
         if is_named and place.status == TaskStatus.FAILED:
             return True
-        if place.status not in WAITING and self._is_a_day_old(place.moved_ms):
-            return True  # The task's retention time is over.
+        age_ms = self._machine.wall_time_ms - place.moved_ms
+        if place.status not in WAITING and age_ms >= place.spec.policy.retention_ms:
+            return True
         return any(
-            begun.removes
-            and begun.selects(place.status, event.queue)
-            and place.submitted <= begun.began
+            begun.removes and begun.selects(place, event.queue) and place.submitted <= begun.began
             for begun in self._begun.values()
         )
 
@@ -228,13 +232,17 @@ class Promises:
         if event.kind == "removed":
             self._places.pop(event.task_id, None)
         elif event.kind == "submitted":
+            task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id)
+            spec = TaskSpec("", "") if task is None else task.spec.plain
             self._places[event.task_id] = _LastSeen(
-                index, index, event.status, self._machine.wall_time_ms
+                index, index, event.status, self._machine.wall_time_ms, spec
             )
         elif event.task_id in self._places:
             place = self._places[event.task_id]
             is_put_back = place.status not in WAITING and event.status in WAITING
             place.status = event.status
+            place.has_steps |= shows_steps(event)
+            place.is_cancelling |= (event.kind, event.error) == ("step", CANCEL)
             if is_put_back or event.kind not in _NO_CHANGE:
                 place.moved = index
                 place.moved_ms = self._machine.wall_time_ms
@@ -252,7 +260,7 @@ class Promises:
             for task_id, place in self._places.items():
                 task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
                 queue = None if task is None else task.spec.queue
-                if place.moved < begun.began and begun.selects(place.status, queue):
+                if place.moved < begun.began and begun.selects(place, queue):
                     yield (
                         "a bulk operation covers every task it selects",
                         f"{begun.command.op} {id_} ended at {index}, {task_id} is {place.status}",

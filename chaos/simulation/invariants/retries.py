@@ -108,6 +108,8 @@ class RetryPromises:
 
     def _happened(self, event: Event) -> Iterator[Finding]:
         task_id = event.task_id or ""
+        if event.kind == "step":
+            return
         due_ms = self._due_ms.pop(task_id, None)
         if event.kind == "submitted":
             task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)

@@ -11,12 +11,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import ceil, inf
 
+from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
 
@@ -27,16 +30,6 @@ _LOST = "worker lost"
 _BLAMED = "the worker was lost"
 # After these errors, a task's losses are still in a row: no worker has reported on it.
 _NO_REPORT = ("not delivered", "worker left", _LOST)
-_ENDS = (
-    "completed",
-    "failed",
-    "cancelled",
-    "expired",
-    "retrying",
-    "snoozed",
-    "released",
-    "removed",
-)
 
 
 @dataclass(slots=True)
@@ -63,14 +56,21 @@ class Suspicions:
         self._served_ms: dict[str, int] = {}
         self._on_trial: set[str] = set()  # The tasks that ran on trial before this entry.
         self._returned: list[str] = []  # The tasks of the workers that this entry has lost.
+        self._added: set[tuple[str, str | None]] = set()  # This entry's new steps, by task.
 
     def registered(self, command: Register) -> None:
         """Record how a worker describes itself."""
         self._workers.setdefault(command.worker_id, command)
         self._served_ms.setdefault(command.worker_id, self._machine.cluster_time_ms)
 
+    def stepped(self, command: AddSteps, reply: Accepted) -> None:
+        """Record new steps, which show that their worker has survived the task."""
+        if not reply.is_duplicate:
+            self._added |= {(command.task_id, new.name) for new in command.steps if not new.cancel}
+
     def before(self) -> None:
         """Record the state before the next entry is applied."""
+        self._added.clear()
         self._on_trial = {task for _, task, _ in self._trials()}
         if self._machine.version >= HALVING_FROM:
             return
@@ -88,7 +88,12 @@ class Suspicions:
             yield from self._leased(worker, task, held)
         elif event.kind == "worker_lost":
             self._lost(worker, held)
-        elif event.kind in _ENDS:
+        elif event.kind == "step" and (task, event.error) in self._added:
+            self._losses.pop(task, None)
+            self._on_trial.discard(task)
+        elif event.kind == "blocked" and event.worker_id is None:
+            return  # A retried task waits for its dependencies. If it is a suspect, it stays one.
+        elif event.kind in ENDS_LEASE:
             yield from self._ended(event, task)
 
     def after(self) -> Iterator[Finding]:

@@ -2,8 +2,8 @@
 
 The check covers only queues with default settings. Tasks with keys or limits do not count as
 waiting, because the key or the limit may be what delays them. Neither does a schedule's task with a
-timeout, whose retry may wait for its own earlier run. The check is valid only if every worker can
-run every task.
+timeout, whose retry may wait for its own earlier run. Nor does a task with steps, which needs a
+suitable worker. The check is valid only if every worker can run every other task.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
@@ -49,6 +50,10 @@ class TenantTurns:
             task = self._tasks.get(event.task_id or "")
             if task is None or event.task_id is None:
                 continue
+            if shows_steps(event):
+                task = self._tasks[event.task_id] = task._replace(is_free=False)
+            if event.kind in KEEPS_STATUS:
+                continue
             # A task whose worker was lost must run alone on a worker, so it may start out of order.
             # Such a start still counts as its tenant's turn.
             is_suspect = self._is_suspect(event.task_id)
@@ -59,7 +64,7 @@ class TenantTurns:
             is_waiting = event.status == "pending" and event.kind != "removed"
             if is_waiting and task.is_free and not is_suspect:
                 self._waiting[task.queue, task.tenant].add(event.task_id)
-            elif event.kind != "cancel_requested":
+            else:
                 self._leave(event.task_id, task)
             if event.kind == "removed":
                 del self._tasks[event.task_id]

@@ -29,6 +29,7 @@ PROFILED = (
     "partial-corrections-caught-up",
     "partial-corrections-hide-outages",
     "past-dates-are-delays",
+    "pauses-lost-in-snapshots",
     "read-back-is-durable",
     "read-without-a-round",
     "set-backs-forgotten",
@@ -40,7 +41,7 @@ PROFILED = (
     "time-not-handed-over",
     "transfer-waits-for-disk",
     "workers-replace-limits",
-    *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed")),
+    *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed", "workflows")),
 )
 SEEDS_MAX = 20
 # Few seeds expose these bugs, so the search starts at the seed given here. Changes to the Raft

@@ -54,7 +54,7 @@ def test_the_promises_of_output_and_logs_hold() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", others_in_search(("0", "1"), ("4", "9")))
+@pytest.mark.parametrize("seeds", others_in_search(("0", "1"), ("4", "9"), ("10000", "10003")))
 def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     runs = [
@@ -74,7 +74,8 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
 
 
 def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
-    simulation = Simulation(replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0))
+    plan = replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0)
+    simulation = Simulation(replace(plan, workflow_users=1, step_workers=2))
     simulation.run_quietly()
 
     verdicts = check(simulation.evidence())

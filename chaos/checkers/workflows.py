@@ -1,0 +1,250 @@
+"""Checks the promises of workflows, from what handlers and clients saw and from the events.
+
+A retry or a restart may discard steps, and a removed task's id may be used again. Each of these
+begins a new *round* of the task, and most checks compare only what was seen in one round.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from quorate.chaos.checkers.accounting import FINAL
+from quorate.chaos.checkers.evidence import Evidence, FunctionCall, SeenStep, StepList
+from quorate.chaos.checkers.verdicts import Verdict, broken, held, inconclusive
+from quorate.chaos.lab.history import Row, Type
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, OPEN, SIGNAL_PREFIX
+
+# The end of a task reaches the steps that wait for it within this many log entries with events.
+# That holds while few tasks wait for it, as in all recorded runs.
+FOLLOW_UP_ENTRIES = 3
+
+_Round = tuple[str, int]  # A task's id, and how many rounds came before.
+_Complaint = tuple[Any, ...]  # A sentence, and then the counterexample.
+
+
+class _Rounds:
+    """The round of each lease and of each log index, and when each step was first stored."""
+
+    def __init__(self, events: Iterable[Event]) -> None:
+        self.of_lease: dict[int, _Round] = {}
+        self.submitted: dict[int, int] = {}  # For each lease, the index of the task's submission.
+        # For each step: the token of the task's newest lease when it was stored, and the event.
+        self.stored: dict[tuple[_Round, str], tuple[int, Event]] = {}
+        self._starts: dict[str, list[int]] = defaultdict(list)
+        tokens: dict[str, int] = {}
+        submitted: dict[str, int] = {}
+        statuses: dict[str, str | None] = {}
+        for event in events:
+            task_id = event.task_id or ""
+            is_retried = statuses.get(task_id) in FINAL and event.status not in FINAL
+            if is_retried or event.kind in ("restarted", "removed"):
+                self._starts[task_id].append(event.index)
+            statuses[task_id] = event.status
+            now = task_id, len(self._starts[task_id])
+            if event.kind == "submitted":
+                submitted[task_id] = event.index
+            elif event.kind == "leased":
+                token = tokens[task_id] = event.lease_token or 0
+                self.of_lease[token], self.submitted[token] = now, submitted.get(task_id, 0)
+            elif event.kind == "step":
+                self.stored.setdefault((now, event.error or ""), (tokens.get(task_id, 0), event))
+
+    def after(self, task_id: str, index: int) -> _Round:
+        """The round of a task after the entry at *index*."""
+        return task_id, bisect_right(self._starts[task_id], index)
+
+    def during(self, task_id: str, index: int) -> _Round | None:
+        """The round of a task during an entry; None if that entry begins a new one."""
+        return None if index in self._starts[task_id] else self.after(task_id, index)
+
+
+def saved_steps(evidence: Evidence) -> Verdict:
+    """A handler goes on only after its step is saved, and that function never runs again.
+
+    All runs of a step's function have one step key, which is new after the step was discarded.
+    """
+    rounds = _Rounds(evidence.events)
+    calls = [call for call in evidence.workflows.calls if call.lease_token in rounds.of_lease]
+    calls.sort(key=lambda call: call.lease_token)
+    complaints = (*_repeated_calls(calls, rounds), *_unsaved_results(evidence, rounds))
+    return _verdict(complaints, len(calls), "no function of a step ran")
+
+
+def _unsaved_results(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint]:
+    called = {(call.lease_token, call.step) for call in evidence.workflows.calls}
+    for got in evidence.workflows.results if evidence.has_all_events else ():
+        is_stored = (rounds.of_lease.get(got.lease_token), got.step) in rounds.stored
+        if (got.lease_token, got.step) in called and not is_stored:
+            yield f"task {got.task_id} went on although {got.step} was never stored", got
+
+
+def _repeated_calls(calls: Sequence[FunctionCall], rounds: _Rounds) -> Iterator[_Complaint]:
+    first: dict[tuple[_Round, str], FunctionCall] = {}
+    used: dict[tuple[int, str], FunctionCall] = {}  # The saved calls, by submission and step key.
+    for call in calls:
+        what = f"the function of {call.step} in task {call.task_id}"
+        step = rounds.of_lease[call.lease_token], call.step
+        key = rounds.submitted[call.lease_token], call.step_key
+        saved_by, event = rounds.stored.get(step, (None, None))
+        if saved_by is not None and saved_by < call.lease_token:
+            yield f"{what} ran again after the step was saved", event, call
+        if first.setdefault(step, call).step_key != call.step_key:
+            yield f"{what} had two step keys", first[step], call
+        if used.get(key, call).lease_token != call.lease_token:
+            yield f"{what} had the step key of a step that was saved before", used[key], call
+        if saved_by == call.lease_token:
+            used[key] = call
+
+
+def stable_steps(evidence: Evidence) -> Verdict:
+    """A step's outcome is the same for every handler and reader, until a retry or a restart."""
+    seen = evidence.workflows
+    checked = len(seen.results) + sum(len(each.steps) for each in seen.lists)
+    return _verdict(_changed_steps(evidence), checked, "nobody saw a step")
+
+
+def _changed_steps(evidence: Evidence) -> Iterator[_Complaint]:
+    rounds = _Rounds(evidence.events)
+    ended: dict[_Round, dict[str, SeenStep]] = defaultdict(dict)
+    for listed in sorted(evidence.workflows.lists, key=lambda each: each.log_index):
+        known = ended[rounds.after(listed.task_id, listed.log_index)]
+        now = {step.name: step for step in listed.steps if step.status != OPEN}
+        for name, step in known.items():
+            if now.get(name) != step:
+                yield f"step {name} of task {listed.task_id} changed after its end", step, listed
+        known.update(now)
+    for got in evidence.workflows.results:
+        if got.lease_token in rounds.of_lease:
+            mine = SeenStep(got.step, "completed", got.result)
+            other = ended[rounds.of_lease[got.lease_token]].setdefault(got.step, mine)
+            if (other.status, other.result) != (mine.status, mine.result):
+                yield f"step {got.step} of task {got.task_id} had two outcomes", other, got
+
+
+def children_and_signals(evidence: Evidence) -> Verdict:
+    """A step creates exactly one child, and acknowledged signals are stored once and in order."""
+    rounds = _Rounds(evidence.events)
+    sent = [row for row in evidence.rows if row.f == "signal" and row.type is Type.OK]
+    complaints = (*_stray_children(evidence, rounds), *_stray_signals(evidence, sent, rounds))
+    checked = len(sent) + len(evidence.workflows.parents)
+    return _verdict(complaints, checked, "there were no children and no signals")
+
+
+def _stray_children(evidence: Evidence, rounds: _Rounds) -> Iterator[_Complaint]:
+    parents = evidence.workflows.parents
+    born: dict[_Round | None, list[Event]] = defaultdict(list)
+    for event in evidence.events:
+        if event.kind == "submitted" and (parent := parents.get(event.task_id or "")):
+            born[rounds.during(parent, event.index)].append(event)
+    for listed in evidence.workflows.lists:
+        parent = listed.task_id
+        named = [
+            step.task_id
+            for step in listed.steps
+            if step.task_id is not None and not step.name.startswith(DEPENDENCY_PREFIX)
+        ]
+        for event in born[rounds.after(parent, listed.log_index)]:
+            if event.index <= listed.log_index and named.count(event.task_id or "") != 1:
+                yield f"the child {event.task_id} belongs to no single step of {parent}", event
+        for child in named if evidence.has_all_events else ():
+            if parents.get(child) != parent:
+                yield f"a step of {parent} names the child {child}, which was never created", listed
+
+
+def _stray_signals(
+    evidence: Evidence, sent: Sequence[Row], rounds: _Rounds
+) -> Iterator[_Complaint]:
+    """Recorded clients give each signal its own data, so the data identify it."""
+    stored: dict[_Round | None, list[Row]] = defaultdict(list)
+    for row in sent:
+        round_ = rounds.during(row.args["id"], row.index)
+        # A duplicate may repeat a signal of an earlier round, which a restart has discarded.
+        if round_ is not None and not (row.value["duplicate"] and round_[1]):
+            stored[round_].append(row)
+    for rows in stored.values():
+        yield from _reordered(rows)
+    for listed in evidence.workflows.lists:
+        signals = {s.name: s.result for s in listed.steps if s.name.startswith(SIGNAL_PREFIX)}
+        if len(set(signals.values())) < len(signals):
+            yield f"task {listed.task_id} has stored a signal twice", listed
+        for row in stored[rounds.after(listed.task_id, listed.log_index)]:
+            if row.index <= listed.log_index and signals.get(row.value["step"]) != row.args["data"]:
+                yield f"task {listed.task_id} has lost an acknowledged signal", row, listed
+
+
+def _reordered(rows: Sequence[Row]) -> Iterator[_Complaint]:
+    newest: dict[str, Row] = {}
+    for row in sorted(rows, key=lambda row: int(row.value["step"].rpartition("#")[2])):
+        if not row.value["duplicate"]:
+            before, newest[row.args["name"]] = newest.get(row.args["name"], row), row
+            if before.index > row.index:
+                yield f"task {row.args['id']} has stored two signals out of order", before, row
+
+
+def wake_up(evidence: Evidence) -> Verdict:
+    """A blocked task wakes when what it waits for has ended, and does nothing until then."""
+    checked = sum(event.status == "blocked" for event in evidence.events)
+    complaints = (*_forgotten_waits(evidence), *_idle_wakes(evidence.events))
+    return _verdict(complaints, checked, "no task was blocked")
+
+
+def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
+    indexes = sorted({event.index for event in evidence.events})
+    of_task: dict[str | None, list[Event]] = defaultdict(list)
+    for event in evidence.events:
+        of_task[event.task_id].append(event)
+    for listed in evidence.workflows.lists:
+        if _waits_for_nothing(listed):
+            yield f"task {listed.task_id} is blocked, but its wait is over", listed
+        for step in listed.steps:
+            if step.status != OPEN or step.task_id is None:
+                continue
+            earlier = [each for each in of_task[step.task_id] if each.index <= listed.log_index]
+            for last in earlier[-1:]:
+                since = bisect_right(indexes, listed.log_index) - bisect_right(indexes, last.index)
+                if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
+                    why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
+                    yield why, last, listed
+
+
+def _waits_for_nothing(listed: StepList) -> bool:
+    ended = {step.name for step in listed.steps if step.status != OPEN}
+    return listed.blocked_on is not None and ended.issuperset(listed.blocked_on)
+
+
+def _idle_wakes(events: Iterable[Event]) -> Iterator[_Complaint]:
+    """A task wakes in the entry in which it was blocked, or in which one of its steps ends."""
+    newest: dict[str | None, Event] = {}
+    for event in events:
+        before, newest[event.task_id] = newest.get(event.task_id, event), event
+        if event.kind == "ready" and before.status == "blocked" and before.index != event.index:
+            yield f"task {event.task_id} woke although none of its steps had ended", before, event
+
+
+def notifications(evidence: Evidence) -> Verdict:
+    """Each end of a task that `notify` names creates exactly one delivery task."""
+    if not evidence.has_all_events:
+        return inconclusive(0, "the newest events were not read")
+    seen = evidence.workflows
+    ends = Counter(
+        (event.task_id or "", str(event.kind))
+        for event in evidence.events
+        if event.kind in seen.notify.get(event.task_id or "", ())
+    )
+    made = Counter(seen.deliveries.values())
+    complaints = (
+        (f"task {end[0]} ended as {end[1]}: {made[end]} delivery tasks instead of {ends[end]}",)
+        for end in ends | made
+        if ends[end] != made[end]
+    )
+    return _verdict(complaints, ends.total(), "no task with `notify` ended")
+
+
+def _verdict(complaints: Iterable[_Complaint], checked: int, nothing: str) -> Verdict:
+    for complaint in complaints:
+        return broken(checked, *complaint)
+    return held(checked) if checked else inconclusive(0, nothing)

@@ -1,0 +1,326 @@
+"""Planted bugs in steps, signals, dependencies, cancellation and notifications."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+from quorate.chaos.simulation.bugs.patching import (
+    constant,
+    planted,
+    replace,
+    replace_command,
+    skip_sections,
+)
+from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
+from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
+from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.records import sub_queues, worker_groups
+from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
+from quorate.cluster.state_machine.scheduling.commands import Register
+from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    dependencies,
+    leases,
+    retries,
+    step_retries,
+    steps,
+    suspects,
+    transitions,
+)
+from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.workflows import (
+    adding,
+    children,
+    endings,
+    notifications,
+    runs,
+    signals,
+)
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
+
+PROFILE = "workflows"
+
+_Wrapper = Callable[..., Any]  # Gets the original function, and then that function's arguments.
+
+
+def _around(owner: Any, function: str, name: str, removes: str) -> Callable[[_Wrapper], _Wrapper]:
+    """Return a decorator that plants a wrapper around a *function* of a module or a class."""
+
+    def enter(wrapper: _Wrapper) -> _Wrapper:
+        def make(original: Any) -> Any:
+            return lambda *given, **named: wrapper(original, *given, **named)
+
+        planted(name, removes, profile=PROFILE)(lambda stack: replace(stack, owner, function, make))
+        return wrapper
+
+    return enter
+
+
+def _handling(kind: type[Any], name: str, removes: str) -> Callable[[_Wrapper], _Wrapper]:
+    """Like `_around`, for the handler of a *kind* of command."""
+
+    def enter(wrapper: _Wrapper) -> _Wrapper:
+        def patch(stack: ExitStack) -> None:
+            replace_command(stack, kind, lambda original: partial(wrapper, original))
+
+        planted(name, removes, profile=PROFILE)(patch)
+        return wrapper
+
+    return enter
+
+
+def _skipped(owner: Any, function: str, name: str, removes: str) -> None:
+    """Plant a bug in which a function does nothing, and returns None."""
+    _around(owner, function, name, removes)(lambda *_given, **_named: None)
+
+
+def _overridden(kind: type[Any], name: str, removes: str, **fields: Any) -> None:
+    """Plant a bug in which each command of a *kind* seems to have these *fields*."""
+
+    @_handling(kind, name, removes)
+    def handle(original: Any, state: Any, command: Any) -> Any:
+        return original(state, dataclasses.replace(command, **fields))
+
+
+# Saved steps.
+
+_skipped(step_retries, "_remember", "step-keys-reused", "a discarded step gets a new step key")
+_skipped(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
+_skipped(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
+_overridden(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)
+
+
+@_around(leases, "lease_of", "leases-without-steps", "a lease carries the saved steps")
+def _leases_without_steps(original: Any, *given: Any) -> Any:
+    return original(*given)._replace(steps=None)
+
+
+@planted("steps-lost-in-snapshots", "a snapshot has the steps", profile=PROFILE)
+def _steps_lost_in_snapshots(stack: ExitStack) -> None:
+    skip_sections(stack, "steps")
+
+
+@_handling(AddSteps, "steps-unfenced", "a superseded lease cannot add steps")
+@_handling(Suspend, "suspensions-unfenced", "a superseded lease cannot suspend the task")
+def _unfenced(original: Any, state: Any, command: Any) -> Any:
+    task = state.task(command.namespace, command.task_id)
+    if task is not None and task.status is PROCESSING:
+        command = dataclasses.replace(command, lease_token=task.run.lease_token)
+    return original(state, command)
+
+
+@_around(endings, "_tell_parent", "late-children-count", "an ended step never changes")
+def _late_children_count(original: Any, state: Any, child: Any) -> None:
+    parent = children.parent_of(state, child)
+    step = parent and steps.of(state, parent).by_name.get(child.extras.step)
+    if parent and step and step.status is not OPEN:
+        own = steps.of(state, parent)
+        steps._count(state, parent, own, step, -1)
+        steps._close(state, parent, own, step, StepStatus.COMPLETED, StepOutcome(child.run.result))
+    original(state, child)
+
+
+# Children and signals.
+
+_skipped(children, "_deadlock", "children-wait-for-keys", "a child with its parent's key fails")
+_skipped(signals, "_refusal", "late-signals-stored", "an ended task takes no signals")
+_overridden(Signal, "signals-stored-twice", "a repeated signal is stored once", signal_id=None)
+_overridden(Restart, "signals-read-again", "a restart discards the signals it has read", read=())
+
+
+@_handling(AddSteps, "children-doubled", "a repeated step creates no second child")
+def _children_doubled(original: Any, state: Any, command: AddSteps) -> Any:
+    reply = original(state, command)
+    if isinstance(reply, Accepted) and reply.is_duplicate and command.tasks:
+        task = state.task(command.namespace, command.task_id)
+        own = steps.of(state, task).by_name
+        earlier = [own[new.name] for new in command.steps if new.task is not None]
+        cancellation.cancel_children(state, task, children_of(earlier), force=False)
+        steps.discard(state, task, earlier)
+        original(state, command)
+    return reply
+
+
+@_around(children, "_child_spec", "tenants-not-inherited", "a child has its parent's tenant")
+def _tenants_not_inherited(original: Any, parent: Any, spec: Any) -> Any:
+    return original(parent, spec)._replace(tenant=spec.tenant)
+
+
+@_around(Steps, "next_signal", "signals-swapped", "signals of one name are stored in order")
+def _signals_swapped(original: Any, own: Steps, name: str) -> str:
+    prefix, _, number = original(own, name).rpartition("#")
+    return f"{prefix}#{(int(number) - 1 ^ 1) + 1}"
+
+
+@_around(runs, "_start_over", "unread-signals-lost", "a restart keeps the unread signals")
+def _unread_signals_lost(original: Any, state: Any, task: Any, own: Steps, _read: Any) -> None:
+    original(state, task, own, own.signal_counts or {})
+
+
+# Waiting and waking.
+
+_skipped(endings, "_next_sleep", "sleeps-never-end", "a sleep ends on time")
+
+
+@_around(endings, "_end_ms", "sleeps-cut-short", "a sleep never ends early")
+def _sleeps_cut_short(original: Any, *given: Any) -> Any:
+    return original(*given) - 5
+
+
+@_around(endings, "_tell_parent", "expired-children-missed", "any end of a child ends its step")
+def _expired_children_missed(original: Any, state: Any, child: Any) -> None:
+    if child.status != "expired":
+        original(state, child)
+
+
+@_handling(Suspend, "suspensions-use-attempts", "a suspension uses no attempt")
+def _suspensions_use_attempts(original: Any, state: Any, command: Suspend) -> Any:
+    reply = original(state, command)
+    if isinstance(reply, Accepted) and not reply.is_duplicate:
+        state.task(command.namespace, command.task_id).run.attempts += 1
+    return reply
+
+
+@_around(steps, "block", "dependants-start-early", "a dependant waits for its dependencies")
+def _dependants_start_early(original: Any, state: Any, task: Any, until: Any) -> None:
+    original(state, task, until if task.spec.has_steps else ())
+
+
+@_around(steps, "block", "every-step-wakes", "a task waits for all steps of a list")
+def _every_step_wakes(original: Any, state: Any, task: Any, until: Any) -> None:
+    singles = [(name,) for names in until for name in names]
+    original(state, task, singles if task.spec.has_steps else until)
+
+
+@_around(steps, "block", "races-wait-for-one", "any one list of steps ends a wait")
+def _races_wait_for_one(original: Any, state: Any, task: Any, until: Any) -> None:
+    original(state, task, until[:1])
+
+
+@_around(dependencies, "_step_status", "expiry-is-success", "a step ends as its task did")
+def _expiry_is_success(original: Any, status: str) -> Any:
+    return original("completed" if status == "expired" else status)
+
+
+_skipped(dependencies, "_earlier_ending", "earlier-ends-missed", "a dependency may have ended")
+
+
+@_around(dependencies, "copy_ending", "dependants-run-anyway", "a failed dependency cancels")
+def _dependants_run_anyway(original: Any, state: Any, task: Any, *rest: Any) -> None:
+    extras = task.extras
+    task.extras = extras and extras._replace(runs_anyway=True)
+    original(state, task, *rest)
+    task.extras = extras
+
+
+# Cancelling and retrying.
+
+_skipped(cancellation, "cancel_children", "orphans-run-on", "children end with their parent")
+_skipped(
+    adding,
+    "_has_missed_cancellation",
+    "late-children-start",
+    "a run that has missed its cancellation starts no children",
+)
+_overridden(Retry, "retry-from-ignored", "`from` discards later steps", from_step=None)
+_overridden(AddSteps, "compensations-skipped", "no retry skips a compensation", continues=True)
+
+
+@_around(cancellation, "cancel_children", "force-is-shallow", "force also ends the descendants")
+def _force_is_shallow(original: Any, *given: Any, **_named: Any) -> None:
+    original(*given, force=False)
+
+
+@_around(steps, "children_of", "former-children-spared", "force reaches discarded children")
+def _former_children_spared(*_given: Any) -> list[str]:
+    return []
+
+
+@_around(leases, "ends_cancelled", "compensations-cut", "a compensation survives its worker")
+def _compensations_cut(_original: Any, _task: Any, run: Any) -> Any:
+    return run.cancel_requested
+
+
+@_around(steps, "end", "sleeps-not-cancelled", "cancelling a task cancels its sleeps")
+def _sleeps_not_cancelled(original: Any, state: Any, task: Any, step: Any, *how: Any) -> None:
+    if (task.status, step.kind, how[0]) != (BLOCKED, StepKind.SLEEP, StepStatus.CANCELLED):
+        original(state, task, step, *how)
+
+
+@_around(step_retries, "_is_lost", "retries-start-over", "a retry keeps the completed steps")
+def _retries_start_over(original: Any, step: Any, *rest: Any) -> Any:
+    return step.kind is StepKind.FUNCTION or original(step, *rest)
+
+
+@_around(retries, "_forget_attempts", "checkpoints-lost", "a retry keeps the checkpoint")
+def _checkpoints_lost(original: Any, state: Any, run: Any) -> None:
+    original(state, run)
+    run.progress = run.progress and bytes(len(run.progress))
+
+
+@_handling(Retry, "children-retried", "a child cannot be retried")
+def _children_retried(original: Any, state: Any, command: Retry) -> Any:
+    task = state.task(command.namespace, command.task_id)
+    if task is None or not task.spec.is_child or task.status not in retries.RETRYABLE:
+        return original(state, command)
+    retries.begin_anew(state, task)
+    return Accepted(task.id, task.status)
+
+
+# Other options.
+
+
+@_around(worker_groups, "started_first", "new-work-first", "started work goes before new tasks")
+def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
+    return chosen
+
+
+@_around(sub_queues, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
+def _started_work_unfair(*_given: Any) -> bool:
+    return True
+
+
+@_around(steps, "wake", "sleepers-expire", "`ttl` does not apply to a task with steps")
+def _sleepers_expire(original: Any, state: Any, task: Any) -> None:
+    original(state, task)
+    ttl_ms = task.spec.policy.ttl_ms
+    if task.spec.has_steps and ttl_ms and task.created.wall_ms + ttl_ms < state.now.wall_ms:
+        transitions.expire(state, task)
+
+
+@_around(steps, "block", "sleepers-free-keys", "a blocked task holds its key")
+def _sleepers_free_keys(original: Any, state: Any, task: Any, until: Any) -> None:
+    if task.has_key:
+        transitions.release_key(state, task)
+    original(state, task, until)
+
+
+@_handling(AddSteps, "losses-outlast-steps", "a step resets the count of lost workers")
+def _losses_outlast_steps(original: Any, state: Any, command: AddSteps) -> Any:
+    with ExitStack() as stack:
+        replace(stack, suspects, "acquit", constant(None))
+        return original(state, command)
+
+
+@_handling(PurgeQueue, "sleepers-purged", "a purge leaves tasks with steps alone")
+def _sleepers_purged(original: Any, state: Any, command: PurgeQueue) -> Any:
+    for task in list(state.all_tasks()):
+        if task.status is BLOCKED and task.spec.queue == command.queue and task.spec.has_steps:
+            transitions.delete(state, task)
+    return original(state, command)
+
+
+@_around(notifications, "submit", "expiries-unreported", "every kind of end notifies")
+def _expiries_unreported(original: Any, state: Any, task: Any, notify: Any) -> None:
+    if task.status != "expired":
+        original(state, task, notify)
+
+
+@planted("deliveries-notify", "a delivery task notifies nobody", profile=PROFILE)
+def _deliveries_notify(stack: ExitStack) -> None:
+    replace(stack, notifications, "_LEFT_OUT", lambda bits: bits | LEFT_OUT_BITS["notify"])

@@ -1,0 +1,93 @@
+"""Generates workflows: the options of their tasks, and what their handlers do.
+
+A task's payload is the seed of its program, so every worker replays the same one.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+
+from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS
+from quorate.chaos.simulation.hosts.clock import Dice, dice
+from quorate.cluster.state_machine.new_task import Backoff, NewTask, Notify, Policy
+
+WORKFLOW, DELIVERY = "workflow", "delivery"  # Task types.
+SIGNALS = ("go", "go", "stop")
+DEPTH_MAX = 2  # A task with this many ancestors has no children.
+
+Kind = Literal["function", "sleep", "date", "child", "signal"]
+_MIXED: tuple[Kind, ...] = ("function", "sleep", "date", "child", "child")
+
+
+class Wait(NamedTuple):
+    """Steps that start together. The handler waits for all of them, or for the first."""
+
+    kinds: tuple[Kind, ...]
+    is_race: bool = False
+    signal: str = SIGNALS[0]
+
+
+class Program(NamedTuple):
+    """What the handler of one task does."""
+
+    depth: int
+    waits: tuple[Wait, ...]
+    compensation: tuple[Wait, ...]  # Runs after a failed step or a cancellation.
+    restarts: int
+    is_deadly: bool  # Whether it kills its worker whenever it has added steps.
+
+
+def program_of(payload: bytes) -> Program:
+    """The program of the task that `new_workflow` has given this *payload*."""
+    depth, seed = map(int, payload.split())
+    roll = dice(seed, "program")
+    return Program(
+        depth,
+        tuple(_wait(roll, depth) for _ in range(roll.randint(1, 3) - bool(depth))),
+        tuple(_wait(roll, depth + 1) for _ in range(roll.choice((0, 1, 1, 2)))),
+        restarts=roll.choice((0, 0, 0, 1, 2)),
+        is_deadly=roll.random() < 0.08,
+    )
+
+
+def _wait(roll: Dice, depth: int) -> Wait:
+    kinds = [kind for kind in _MIXED if kind != "child" or depth < DEPTH_MAX]
+    several, signal = tuple(roll.choices(kinds, k=roll.randint(2, 3))), roll.choice(SIGNALS)
+    waits = {
+        Wait(("function",)): 3,
+        Wait((roll.choice(kinds[1:]),)): 3,
+        Wait(several): 3,
+        Wait(several, is_race=True): 2,
+        Wait(("signal", "sleep"), is_race=True, signal=signal): 2,  # A signal with a timeout.
+        Wait(("signal",), signal=signal): 0 if depth else 1,
+    }
+    return roll.choices([*waits], [*waits.values()])[0]
+
+
+def new_workflow(roll: Dice, task_id: str, *, depth: int, **options: Any) -> NewTask:
+    """A task with a random program and random options, besides the given *options*."""
+    return NewTask.of(
+        task_id,
+        WORKFLOW,
+        b"%d %d" % (depth, roll.getrandbits(32)),
+        "text/plain",
+        queue=roll.choice(QUEUES),
+        priority=roll.choice((8, 9, 9)),  # Otherwise a backlog of other tasks would hold it up.
+        delay_ms=roll.choice((0, 0, 0, 0, 800)),
+        policy=Policy(
+            max_attempts=roll.choice((1, 2)),
+            backoff=Backoff(initial_ms=200),
+            timeout_ms=roll.choice((None, None, 700)),
+            ttl_ms=roll.choice((None, None, None, 100, 1_500)),
+            retention_ms=roll.choice((1, 1_000, *[Policy().retention_ms] * 3)),
+        ),
+        tenant=roll.choice((None, None, *TENANTS)),
+        key=roll.choice((*[None] * 7, "a", "w", "w")),
+        notify=roll.choice((None, None, Notify(DELIVERY), Notify(DELIVERY, ("failed",)))),
+        **options,
+    )
+
+
+def some_limits(roll: Dice) -> tuple[tuple[str, int], ...]:
+    """The units of limits that a workflow needs. Most need none."""
+    return roll.choice(((), (), (), *DEMANDS))

@@ -1,0 +1,116 @@
+"""Simulated users of workflows: they submit graphs, and signal, cancel, retry and read tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from quorate.chaos.simulation.clients.clients import Client
+from quorate.chaos.simulation.clients.programs import (
+    DELIVERY,
+    SIGNALS,
+    WORKFLOW,
+    new_workflow,
+    some_limits,
+)
+from quorate.chaos.simulation.history import RequestKind
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.searches.queries import ListTasks
+from quorate.cluster.state_machine.step_values import STEPS_FROM
+from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
+from quorate.cluster.state_machine.workflows.commands import Restart, Signal
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+
+REPEATED = 0.3  # The share of signals that repeat an earlier one.
+_UNFINISHED = (TaskStatus.BLOCKED, TaskStatus.BLOCKED, TaskStatus.PROCESSING, None)
+_RETRYABLE = (TaskStatus.FAILED, TaskStatus.FAILED, TaskStatus.CANCELLED)
+
+
+class WorkflowUser(Client):
+    """Does each of its jobs again and again, at random times."""
+
+    def __init__(self, *given: Any) -> None:
+        super().__init__(*given)
+        self._count = 0
+        self._signals: deque[Signal] = deque(maxlen=5)
+
+    async def run(self) -> None:
+        while not self.knows(STEPS_FROM):
+            await self.rest(0.2)
+        # The cluster must ignore this option for the delivery tasks that it submits itself.
+        options = TypeOptions(DELIVERY, notify=Notify(DELIVERY))
+        await self._send(SetTypeOptions((DELIVERY,), (options,)))
+        pauses = {self._submit: 0.7, self._signal: 0.25, self._cancel: 0.9, self._retry: 0.7}
+        await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
+
+    async def _repeat(self, job: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
+        while True:
+            await job()
+            await self.rest(pause_seconds)
+
+    async def _submit(self) -> None:
+        """Submit a few tasks, which may depend on each other and on an older task."""
+        roll = self.dice
+        known = await self._some_task((None,))
+        tasks: list[NewTask] = []
+        for _ in range(roll.choice((1, 1, 2, 3))):
+            task = new_workflow(
+                roll,
+                self._new_name(),
+                depth=0,
+                limits=some_limits(roll),
+                holds_key=roll.random() < 0.1,
+                unique=roll.choice((*[None] * 5, Unique(b"workflow", UniqueAmong.WAITING))),
+                depends_on=tuple(each for each in known if roll.random() < 0.35),
+                runs_anyway=roll.random() < 0.5,
+            )
+            tasks.append(task)
+            known.append(task.id)
+        await self._send(Submit(tuple(tasks)))
+
+    async def _signal(self) -> None:
+        if self._signals and self.dice.random() < REPEATED:
+            await self._send(self.dice.choice(self._signals))
+            return
+        for task_id in await self._some_task(_UNFINISHED):
+            name = self._new_name()
+            signal = Signal(task_id, self.dice.choice(SIGNALS), name.encode(), signal_id=name)
+            self._signals.append(signal)
+            await self._send(signal)
+            await self.read(GetSteps(task_id), kind=RequestKind.STALE)
+
+    async def _cancel(self) -> None:
+        # The children of steps that were just discarded may still be undoing their work.
+        recent = [each.asked for each in self.history.attempts[-100:]]
+        discarding = [each for each in recent if isinstance(each, Restart | Retry)]
+        if discarding and self.dice.random() < 0.3:
+            await self._send(Cancel(self.dice.choice(discarding).task_id, force=True))
+            return
+        for task_id in await self._some_task(_UNFINISHED):
+            await self._send(Cancel(task_id, force=self.dice.random() < 0.3))
+
+    async def _retry(self) -> None:
+        for task_id in await self._some_task(_RETRYABLE):
+            page = (await self.read(GetSteps(task_id))).value
+            has_start = page is not None and page.steps and self.dice.random() < 0.4
+            start = self.dice.choice(page.steps).name if has_start else None
+            await self._send(Retry(task_id, from_step=start))
+
+    async def _some_task(self, statuses: tuple[TaskStatus | None, ...]) -> list[str]:
+        """The id of one workflow with one of the *statuses*, or none."""
+        wanted = TaskFilter(status=self.dice.choice(statuses), type=WORKFLOW)
+        page = (await self.read(ListTasks(wanted, limit=10), kind=RequestKind.STALE)).value
+        return [self.dice.choice(page.tasks).id] if page is not None and page.tasks else []
+
+    async def _send(self, command: Command[Any]) -> None:
+        await self.write_until_known(lambda _tag: command)
+
+    def _new_name(self) -> str:
+        self._count += 1
+        return f"{self.name}-{self._count}"

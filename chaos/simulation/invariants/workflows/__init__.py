@@ -1,0 +1,23 @@
+"""Checks the rules of workflows, by comparing tasks before and after each command of the log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.chaos.simulation.invariants.workflows.changes import Change, changes_of
+from quorate.chaos.simulation.invariants.workflows.runs import RunPromises
+from quorate.chaos.simulation.invariants.workflows.steps import StepPromises
+from quorate.chaos.simulation.invariants.workflows.waits import WaitPromises
+
+__all__ = ["Change", "changes_of", "judge_workflows"]
+
+
+def judge_workflows(changes: Iterable[Change]) -> Iterator[Finding]:
+    """Yield the first violation. Later changes may make no sense after it."""
+    checkers = StepPromises(), WaitPromises(), RunPromises()
+    for change in changes:
+        for checker in checkers:
+            for rule, what in checker.check(change):
+                yield rule, f"entry {change.log_index}: {what}"
+                return

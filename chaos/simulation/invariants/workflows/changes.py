@@ -1,0 +1,142 @@
+"""Replays a log, and copies the tasks that each command affects. It checks nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, cast
+
+from quorate.chaos.simulation.invariants.raft import Applied
+from quorate.cluster import codec
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.events import Event
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
+from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.step_values import OPEN, StepView
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+
+_NO_RUN = Run()
+
+
+class TaskCopy(NamedTuple):
+    """A task at one moment."""
+
+    id: str
+    spec: TaskSpec
+    extras: Extras
+    payload: bytes
+    status: TaskStatus
+    lease_token: int | None  # None unless it runs.
+    attempts: int
+    result: bytes | None
+    checkpoint: bytes | None
+    cancel_requested: bool
+    is_picky: bool  # Whether it avoids some workers, after a lost worker or a failed start.
+    steps: Mapping[str, StepView]
+
+    def has_ended(self, step: str) -> bool:
+        """Whether the task has this step, and the step has ended."""
+        return step in self.steps and self.steps[step].status is not OPEN
+
+    def awaited_tasks(self) -> dict[str, str]:
+        """The child or dependency of each open step."""
+        steps = self.steps.values()
+        return {step.name: step.task_id for step in steps if step.task_id and step.status is OPEN}
+
+
+class Change(NamedTuple):
+    """What one command did, or what the timers did at the end of an entry."""
+
+    log_index: int
+    wall_ms: int
+    date_ms: int
+    command: Command[Any] | None  # None for the timers.
+    events: Sequence[Event]
+    # The tasks that may have changed, as far as they exist before and afterwards.
+    before: Mapping[str, TaskCopy]
+    after: Mapping[str, TaskCopy]
+    reply: Any = None
+
+    @property
+    def accepted(self) -> Command[Any] | None:
+        """The command, unless it was refused or was a duplicate."""
+        is_void = isinstance(self.reply, Refused) or getattr(self.reply, "is_duplicate", False)
+        return None if is_void else self.command
+
+    def is_retried(self, task_id: str) -> bool:
+        """Whether the task had ended, and was put back. It may have ended again at once."""
+        kinds = {event.kind for event in self.events if event.task_id == task_id}
+        old = self.before.get(task_id)
+        return old is not None and old.status.is_final and bool(kinds & {"ready", "blocked"})
+
+
+def changes_of(ledger: Mapping[int, Applied]) -> list[Change]:
+    """Apply the merged log to a new state machine, and return all changes."""
+    replay = _Replay()
+    return [change for index in sorted(ledger) for change in replay.apply(index, ledger[index])]
+
+
+class _Replay:
+    def __init__(self) -> None:
+        self._machine = StateMachine()
+        self._tasks: dict[str, TaskCopy] = {}
+        self._changes: list[Change] = []  # Of the current entry.
+
+    def apply(self, index: int, applied: Applied) -> Iterator[Change]:
+        if applied.command is None:
+            return
+        entry = codec.unpack_entry(applied.command)
+        self._changes = []
+
+        def commands() -> Iterator[Command[Any]]:
+            # The machine asks for the next command when it has applied the previous one.
+            for group in entry.groups:
+                for command in group.commands:
+                    yield command
+                    self._note(command)
+
+        done = self._machine.apply_entry(
+            cast("Sequence[Command[Any]]", commands()),
+            index=index,
+            term=applied.term,
+            cluster_time_ms=entry.cluster_time_ms,
+            wall_time_ms=entry.wall_time_ms,
+        )
+        self._note(None)
+        for change, reply in zip(self._changes, (*done.replies, None), strict=True):
+            yield change._replace(reply=reply)
+
+    def _note(self, command: Command[Any] | None) -> None:
+        machine, tasks = self._machine, self._tasks
+        events = machine.state.events[sum(len(each.events) for each in self._changes) :]
+        ids = [getattr(command, "task_id", None), *(event.task_id for event in events)]
+        # A parent that has ended gets no event when a child ends its step.
+        ids += [tasks[each].extras.parent for each in ids if each in tasks]
+        named = dict.fromkeys(filter(None, ids))
+        before = {each: tasks.pop(each) for each in named if each in tasks}
+        after = {each: copy for each in named if (copy := self._copy(each))}
+        tasks.update(after)
+        times = machine.wall_time_ms, machine.wall_time_ms + machine.calendar_offset_ms
+        self._changes.append(Change(machine.applied_index, *times, command, events, before, after))
+
+    def _copy(self, task_id: str) -> TaskCopy | None:
+        task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+        if task is None:
+            return None
+        run = task.run or _NO_RUN
+        page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
+        return TaskCopy(
+            task_id,
+            task.spec.plain,
+            task.extras or NO_EXTRAS,
+            task.payload,
+            task.status,
+            run.lease_token if task.status is TaskStatus.PROCESSING else None,
+            run.attempts,
+            run.result,
+            run.progress,
+            run.cancel_requested,
+            run.is_suspect or bool(run.unstarted_by),
+            {} if page is None else {step.name: step for step in page.steps},
+        )

@@ -1,0 +1,58 @@
+"""Generated workflows keep their promises, and the simulation notices if they do not."""
+
+from dataclasses import replace
+
+import pytest
+
+from quorate.chaos.simulation.faults.fault import Fault
+from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, draw
+from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
+
+SHORT = replace(
+    draw(0, profile="workflows"),
+    nodes=1,
+    seconds=3.0,
+    faults=(),
+    workers=0,
+    submitters=0,
+    limiters=0,
+    workflow_users=2,
+    step_workers=4,
+    pause_seconds=0.1,
+    is_upgraded=False,
+)
+
+
+@pytest.mark.slow
+def test_workflows_survive_an_upgrade_and_the_leader():
+    upgrades = [Fault(1.0 + number / 2, "upgrade", (f"node{number}",)) for number in (1, 2, 3)]
+    faults = (*upgrades, Fault(6.0, "kill", ("leader",)), Fault(7.0, "start_all"))
+    simulation = Simulation(replace(SHORT, nodes=3, seconds=9.0, is_upgraded=True, faults=faults))
+
+    report = simulation.run_quietly()
+
+    assert report.verdict is Verdict.HELD, report.violations
+    kinds = {event.kind for event in simulation.evidence().events}
+    assert kinds >= {"step", "blocked", "restarted", "cancel_requested"}
+
+
+@pytest.mark.parametrize(
+    ("bug", "rules"),
+    [
+        (None, []),
+        ("leases-without-steps", ["the checker 'saved steps'"]),
+        ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
+        ("every-step-wakes", ["a task is blocked until its wait is over"]),
+    ],
+)
+def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
+    assert [violation.rule for violation in simulate(SHORT, bug=bug).violations] == rules
+
+
+def test_only_high_seeds_draw_workflows_by_themselves():
+    seeds = range(ALL_FEATURES_FROM - 50, ALL_FEATURES_FROM + 50)
+
+    drawn = [seed for seed in seeds if draw(seed).workflow_users]
+
+    assert len(drawn) >= 10
+    assert min(drawn) >= ALL_FEATURES_FROM
