@@ -20,17 +20,21 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.payloads import JSON
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from quorate.cluster.state_machine.versions import NEWEST_VERSION
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Signal, Suspend
 
 BATCH_TASKS = 1_000
 PAYLOAD_BYTES = 100
 WALL_MS = 1_700_000_000_000
+DAY_MS = 86_400_000
 SEED = 1
 
 
@@ -56,6 +60,7 @@ class Log:
         self.machine = StateMachine()
         self.random = random.Random(SEED)
         self._index = 0
+        self.entry(RaiseVersion(NEWEST_VERSION))
 
     def entry(self, *commands: Command[Any]) -> tuple[Any, ...]:
         """Apply one entry and return the replies."""
@@ -71,22 +76,26 @@ class Log:
             wall_time_ms=entry.wall_time_ms,
         ).replies
 
-    def submit(self, count: int, **fields: Any) -> None:
-        """Submit *count* tasks with the same options in one entry."""
-        self.entry(Submit(tuple([self._task(**fields) for _ in range(count)])))
+    def submit(self, count: int, **fields: Any) -> tuple[str, ...]:
+        """Submit *count* tasks with the same options in one entry; return their ids."""
+        tasks = tuple([self.task(**fields) for _ in range(count)])
+        self.entry(Submit(tasks))
+        return tuple([task.id for task in tasks])
 
     def worker(self, slots: int = SLOTS_MAX) -> str:
         """Register a worker that takes as many tasks as it has slots; return its id."""
-        worker_id = self._uuid()
+        worker_id = self.uuid()
         register = Register(worker_id, f"host-{worker_id}", ("default",), (), (), slots, "node1")
         self.entry(register, Offer(worker_id, 1, slots, is_standing=True))
         return worker_id
 
-    def _task(self, payload_bytes: int = PAYLOAD_BYTES, **fields: Any) -> NewTask:
+    def task(self, payload_bytes: int = PAYLOAD_BYTES, **fields: Any) -> NewTask:
+        """A task with a random id and payload."""
         payload = self.random.randbytes(payload_bytes)
-        return NewTask.of(self._uuid(), "images.resize", payload, "application/json", **fields)
+        return NewTask.of(self.uuid(), "images.resize", payload, JSON, **fields)
 
-    def _uuid(self) -> str:
+    def uuid(self) -> str:
+        """A random id."""
         digits = f"{self.random.getrandbits(128):032x}"
         return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
@@ -127,14 +136,85 @@ def busy(log: Log) -> None:
         log.submit(BATCH_TASKS)
 
 
+def sleepers(log: Log) -> None:
+    """Workflows that have saved one function, and wait for a signal or its timeout."""
+    steps = NewStep("reserve#1", bytes(PAYLOAD_BYTES)), NewStep("timeout:paid#1", sleep_ms=DAY_MS)
+    _workflows(log, 30_000, steps, (("signal:paid#1",), ("timeout:paid#1",)))
+
+
+def long_workflows(log: Log) -> None:
+    """Workflows that have saved 500 functions each."""
+    steps = tuple([NewStep(f"think#{n}", bytes(PAYLOAD_BYTES)) for n in range(500)])
+    _workflows(log, 400, steps, (("signal:paid#1",),))
+
+
+def parents(log: Log) -> None:
+    """Workflows that wait for 100 children each, which no worker takes."""
+    steps = tuple([NewStep(f"label#{n}", task=n) for n in range(100)])
+    _workflows(log, 800, steps, (tuple([step.name for step in steps]),))
+
+
+def signals(log: Log) -> None:
+    """Waiting tasks with five signals each."""
+    for _ in range(20_000):
+        (task_id,) = log.submit(1)
+        payload = bytes(PAYLOAD_BYTES)
+        log.entry(*[Signal(task_id, "message", payload, JSON, log.uuid()) for _ in range(5)])
+
+
+def chains(log: Log) -> None:
+    """Tasks that each depend on the one before."""
+    ids = log.submit(1)
+    for _ in range(40_000):
+        ids = log.submit(1, depends_on=ids)
+
+
+def joins(log: Log) -> None:
+    """Delayed tasks that each depend on 100 completed ones."""
+    worker_id = log.worker()
+    for _ in range(400):
+        log.submit(2, depends_on=log.submit(100), delay_ms=DAY_MS)
+        leases = log.machine.answer(WorkerLeases(worker_id))
+        log.entry(*[Complete(each.task_id, each.token, bytes(20), JSON) for each in leases])
+
+
+def _workflows(
+    log: Log, count: int, steps: tuple[NewStep, ...], until: tuple[tuple[str, ...], ...]
+) -> None:
+    worker_id = log.worker()
+    for _ in range(count // 10):
+        log.submit(10)
+        commands: list[Command[Any]] = []
+        for task_id, token, *_ in log.machine.answer(WorkerLeases(worker_id)):
+            children = tuple([log.task(queue="other") for each in steps if each.task is not None])
+            commands += (
+                AddSteps(task_id, token, steps, children, JSON),
+                Suspend(task_id, token, until),
+            )
+        log.entry(*commands)
+
+
 def _outcome(rng: random.Random, task_id: str, token: int) -> Command[Any]:
     if rng.random() < 0.05:
         return Fail(task_id, token, f"ValueError: {'no such picture ' * 12}", retry=False)
-    return Complete(task_id, token, rng.randbytes(rng.randrange(2_000)), "application/json")
+    return Complete(task_id, token, rng.randbytes(rng.randrange(2_000)), JSON)
 
 
 MIXES: Mapping[str, Callable[[Log], None]] = {
-    mix.__name__: mix for mix in (waiting, one_by_one, scheduled, finished, busy)
+    mix.__name__: mix
+    for mix in (
+        waiting,
+        one_by_one,
+        scheduled,
+        finished,
+        busy,
+        sleepers,
+        long_workflows,
+        parents,
+        signals,
+        chains,
+        joins,
+    )
 }
 
 
