@@ -84,6 +84,7 @@ class StepPage(NamedTuple):
     restarts: int
     # How often each function step was discarded since the last restart. Only on the first page.
     discarded: tuple[tuple[str, int], ...]
+    emitted: int = 0  # How many values the handler has emitted outside its steps since then.
 
 
 def signal_step(name: str, number: int) -> str:

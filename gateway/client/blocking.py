@@ -27,7 +27,7 @@ from typing import (
 
 from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.client import Client, many_tasks, one_task
-from quorate.gateway.client.following import OnGap, OnRestart
+from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
@@ -76,14 +76,20 @@ class BlockingHandle(Generic[R]):
         return self._portal.run(self._original.result(timeout=timeout))
 
     def output(
-        self, *, on_restart: OnRestart | None = None, on_gap: OnGap | None = None
+        self,
+        *,
+        on_restart: OnRestart | None = None,
+        on_gap: OnGap | None = None,
+        on_rewind: OnRewind | None = None,
     ) -> Iterator[Any]:
         """Yield the values that the handler emits, as `Handle.output` does.
 
-        *on_restart* and *on_gap* are called on the reader's thread.
+        The given functions are called on the reader's thread.
         """
-        for page in self._portal.iterate(self._original._output_pages()):
-            for notice in page.notices(on_restart, on_gap):
+        for page in self._portal.iterate(
+            self._original._output_pages(rewinds=on_rewind is not None)
+        ):
+            for notice in page.notices(on_restart, on_gap, on_rewind):
                 notice()
             yield from page.values
 

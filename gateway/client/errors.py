@@ -118,6 +118,7 @@ class OutputGone(RequestRefused):
         self.missed = int(problem.get("missed", 0))
         self.oldest = str(problem.get("oldest", ""))  # The cursor of the values that are kept.
         self.is_restarted = bool(problem.get("restarted"))
+        self.rewound = int(problem.get("rewound", 0))
 
 
 class InvalidRequest(RequestRefused):

@@ -21,6 +21,7 @@ _UNKNOWN_CALL = "not_found"  # Old nodes answer new calls with this code.
 Poll = Callable[[str, Object, float], Awaitable[Object]]
 OnRestart = Callable[[], object]
 OnGap = Callable[[int], object]
+OnRewind = Callable[[int], object]
 
 
 class Page(NamedTuple):
@@ -29,18 +30,23 @@ class Page(NamedTuple):
     values: list[Any]
     restarted: Restarted | None = None
     gone: OutputGone | None = None
+    replaced: int = 0  # How many of the reader's newest values are no longer valid.
 
-    def notices(self, on_restart: OnRestart | None, on_gap: OnGap | None) -> list[OnRestart]:
+    def notices(
+        self, on_restart: OnRestart | None, on_gap: OnGap | None, on_rewind: OnRewind | None
+    ) -> list[OnRestart]:
         """The reader's functions to call before it gets the values.
 
         Raises:
             Restarted, OutputGone: the reader has given no function for what has happened.
         """
         notices: list[OnRestart] = []
-        if self.restarted is not None:
-            if on_restart is None:
-                raise self.restarted
+        if self.restarted is not None and on_restart is not None:
             notices.append(on_restart)
+        elif self.replaced and on_rewind is not None:
+            notices.append(lambda: on_rewind(self.replaced))
+        elif self.restarted is not None:
+            raise self.restarted
         if (gone := self.gone) is not None:
             if on_gap is None:
                 raise gone
@@ -48,30 +54,35 @@ class Page(NamedTuple):
         return notices
 
 
-async def output_pages(poll: Poll, task_id: str) -> AsyncGenerator[Page, None]:
+async def output_pages(poll: Poll, task_id: str, *, rewinds: bool) -> AsyncGenerator[Page, None]:
     """Yield the task's output until the task has ended.
+
+    Unless the reader *rewinds*, it starts from the beginning when a step runs again.
 
     Raises:
         NoResult: the task has ended without a result.
     """
-    cursor, has_values = None, False
+    cursor, received = None, _Received()
+    replace = "newest" if rewinds else "all"
     while True:
         gone = None
         try:
-            page = await poll("task_output", {"cursor": cursor}, WAIT_SECONDS)
+            page = await poll("task_output", {"cursor": cursor, "replace": replace}, WAIT_SECONDS)
         except OutputGone as error:
             gone = error
             page = {"items": [], "next": error.oldest, "restarted": error.is_restarted}
+            page["rewound"] = error.rewound
         except RequestRefused as error:
             if error.code != _UNKNOWN_CALL:
                 raise
             detail = "the node cannot store the output of tasks: upgrade the cluster"
             raise RequestRefused(409, {"code": "upgrade_pending", "detail": detail}) from error
         cursor, values = page["next"], [item["value"] for item in page["items"]]
-        restarted = _restarted(task_id) if page["restarted"] and has_values else None
-        has_values = bool(values) or (has_values and not restarted)
-        if values or restarted or gone:
-            yield Page(values, restarted, gone)
+        replaced = received.go_back(received.end if page["restarted"] else page["rewound"])
+        restarted = _restarted(task_id) if page["restarted"] and replaced else None
+        received.go_on(len(values), missed=gone.missed if gone else 0)
+        if values or replaced or gone:
+            yield Page(values, restarted, gone, replaced)
         if page.get("status") == "completed":
             return
         if page.get("status") in FINAL:
@@ -80,10 +91,33 @@ async def output_pages(poll: Poll, task_id: str) -> AsyncGenerator[Page, None]:
                 raise no_result(task)
 
 
+class _Received:
+    """Which values a reader has got."""
+
+    def __init__(self) -> None:
+        self.end = 0
+        self._gaps: list[range] = []
+
+    def go_on(self, count: int, *, missed: int) -> None:
+        if missed:
+            self._gaps.append(range(self.end, self.end + missed))
+        self.end += missed + count
+
+    def go_back(self, count: int) -> int:
+        """Return how many of the last *count* values the reader has not missed."""
+        self.end -= count
+        while self._gaps and self._gaps[-1].stop > self.end:
+            gap = self._gaps.pop()
+            count -= gap.stop - max(gap.start, self.end)
+            if gap.start < self.end:
+                self._gaps.append(range(gap.start, self.end))
+        return count
+
+
 def _restarted(task_id: str) -> Restarted:
     return Restarted(
         f"task {task_id} runs again, which replaces its output so far:"
-        " pass `on_restart` to `output()` to discard the old values and go on"
+        " pass `on_restart` or `on_rewind` to `output()` to discard the old values and go on"
     )
 
 

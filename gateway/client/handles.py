@@ -12,7 +12,15 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from quorate.cluster.errors import NotCommitted, OutcomeUnknown
 from quorate.gateway.client.errors import NO_RESULTS
-from quorate.gateway.client.following import FINAL, OnGap, OnRestart, Page, changes, output_pages
+from quorate.gateway.client.following import (
+    FINAL,
+    OnGap,
+    OnRestart,
+    OnRewind,
+    Page,
+    changes,
+    output_pages,
+)
 from quorate.gateway.wire.annotations import Annotation, Misfit
 
 if TYPE_CHECKING:
@@ -163,30 +171,36 @@ class Handle(Generic[R]):
         return task
 
     async def output(
-        self, *, on_restart: OnRestart | None = None, on_gap: OnGap | None = None
+        self,
+        *,
+        on_restart: OnRestart | None = None,
+        on_gap: OnGap | None = None,
+        on_rewind: OnRewind | None = None,
     ) -> AsyncGenerator[Any, None]:
         """Yield the values that the handler emits, from the first, in order, until the task ends.
 
         If the task runs again, the new run's values replace the old ones. *on_restart* is then
         called first, so that you can discard what you have. *on_gap* is called with the number of
-        values that are skipped because they are no longer kept. Both may be async.
+        values that are skipped because they are no longer kept. *on_rewind* is called with the
+        number of newest values to discard, if a step runs again; it can also stand in for
+        *on_restart*. All may be async.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: after the last value, as in `result`.
             Restarted, OutputGone: in place of a call of *on_restart* or *on_gap*.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
-        async with aclosing(self._output_pages()) as pages:
+        async with aclosing(self._output_pages(rewinds=on_rewind is not None)) as pages:
             async for page in pages:
-                for notice in page.notices(on_restart, on_gap):
+                for notice in page.notices(on_restart, on_gap, on_rewind):
                     if inspect.isawaitable(noticing := notice()):
                         await noticing
                 for value in page.values:
                     yield value
 
-    async def _output_pages(self) -> AsyncGenerator[Page, None]:
+    async def _output_pages(self, *, rewinds: bool) -> AsyncGenerator[Page, None]:
         with waits.get()(self.id):
-            async with aclosing(output_pages(self._poll, self.id)) as pages:
+            async with aclosing(output_pages(self._poll, self.id, rewinds=rewinds)) as pages:
                 async for page in pages:
                     yield page
 

@@ -5,17 +5,15 @@ Values are stored as msgpack, whatever the format of the request.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
-from typing import Annotated, Any, Literal, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 
 from aiohttp import web
 from prometheus_client.core import Metric
 
 from quorate.cluster.errors import QuorateError
-from quorate.cluster.results import Answered, Committed, Consistency
+from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.output.commands import (
     BATCH_VALUES_MAX,
     OFFSET_MAX,
@@ -32,20 +30,20 @@ from quorate.cluster.state_machine.output.queries import (
     OutputCursor,
     OutputPage,
 )
-from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
-from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.resources.attempts import LEASE_TOKEN
+from quorate.gateway.resources.polls import WAIT, Poll, cursor_field, poll_of, polling, read_news
 from quorate.gateway.resources.task_responses import TaskResponse, shown_task
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.schema import field_types, metrics, queries, timestamps
-from quorate.gateway.schema.field_types import Check, Invalid
+from quorate.gateway.schema.field_types import Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import known, read_headers, write_headers
 from quorate.gateway.schema.problems import FieldError, Problem, invalid
-from quorate.gateway.schema.queries import FRESH, READING, WAIT_SECONDS_MAX, Reading
+from quorate.gateway.schema.queries import FRESH, READING, Reading
 from quorate.gateway.schema.resource import OWN_QUEUES, Feature, Resource
 from quorate.gateway.schema.responses import Count, Reply, Status, Time
 from quorate.gateway.schema.retry_safety import RetrySafety
@@ -53,8 +51,6 @@ from quorate.gateway.server import streams
 from quorate.gateway.server.calls import Body, BodyParser, Call, HttpCall
 from quorate.gateway.server.service import Service
 from quorate.gateway.wire.encoding import Format, Stored, decode_stored, pack, written
-
-A = TypeVar("A")
 
 FEATURE = Feature("output and logs", OUTPUT_FROM)
 resource = Resource("/tasks", key=TASK_ID, since=FEATURE)
@@ -74,7 +70,15 @@ VALUES = Field(
     "Any values; together 1 MiB at most.",
     is_required=True,
 )
-EMISSION = Shape("Emission", LEASE_TOKEN, OFFSET, VALUES)
+STEPS = Field(
+    "steps",
+    field_types.list_of(
+        field_types.text(characters_max=255, characters_min=0), items_max=BATCH_VALUES_MAX
+    ),
+    "For each value, the name of the step whose function has emitted it, or else an empty text.",
+    default=[],
+)
+EMISSION = Shape("Emission", LEASE_TOKEN, OFFSET, VALUES, STEPS)
 
 _NAME = field_types.text(characters_max=255, characters_min=0)
 _LINE_FIELDS: tuple[Field[Any], ...] = (
@@ -100,9 +104,19 @@ LOGGED = Shape("Logged", LEASE_TOKEN, OFFSET, LINES)
 _Batch = tuple[int, int, tuple[bytes, ...]]  # A lease token, an offset, and the packed values.
 
 
-def _emission_of(body: Body) -> _Batch:
+class _Emission(NamedTuple):
+    batch: _Batch
+    steps: tuple[str | None, ...]
+
+
+def _emission_of(body: Body) -> _Emission:
     members = EMISSION.parse(body.value)
-    return _batch_of(members, tuple(map(pack, members[VALUES])), VALUES.name)
+    values, steps = members[VALUES], members[STEPS]
+    if steps and len(steps) != len(values):
+        message = f"must have one item for each of the {len(values)} values, not {len(steps)}"
+        raise invalid([FieldError(STEPS.name, message)])
+    batch = _batch_of(members, tuple(map(pack, values)), VALUES.name)
+    return _Emission(batch, tuple([step or None for step in steps]))
 
 
 def _logged_of(body: Body) -> _Batch:
@@ -133,9 +147,9 @@ class AppendedResponse(TypedDict):
     body=BodyParser(EMISSION, _emission_of),
     problems=["task_unknown", "lease_lost"],
 )
-async def emit(call: Call, task_id: str, batch: _Batch) -> Reply[AppendedResponse]:
+async def emit(call: Call, task_id: str, emission: _Emission) -> Reply[AppendedResponse]:
     """Append values to the output of a running task."""
-    committed = await call.service.propose(Emit(task_id, *batch))
+    committed = await call.service.propose(Emit(task_id, *emission.batch, steps=emission.steps))
     call.service.measures.output_values += committed.reply.added
     call.service.measures.output_values_dropped += committed.reply.dropped
     return _appended(committed)
@@ -199,84 +213,28 @@ def _shown_line(packed: bytes) -> _Line:
     }
 
 
-# Long polls.
-
-WAIT = Field(
-    "wait",
-    field_types.decimal_text(field_types.wait_seconds),
-    f"Seconds to wait if there is nothing new; {WAIT_SECONDS_MAX:g} at most.",
-    default=0,
-)
-
-
-class _Poll(NamedTuple):
-    cursor: str | None
-    wait_seconds: float
-    reading: Reading
-
-
-def _cursor_field(pattern: str, description: str) -> Field[str]:
-    def read(value: object) -> str:
-        if isinstance(value, str) and re.fullmatch(pattern, value):
-            return value
-        given = field_types.shown(value)
-        raise field_types.refused(f"must be the `next` value of an earlier response, not {given}")
-
-    return Field("cursor", Check(read, {"type": "string", "pattern": f"^{pattern}$"}), description)
-
-
-def _polling(cursor: Field[str]) -> queries.QueryParser[_Poll]:
-    def poll_of(members: Members) -> _Poll:
-        seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
-        return _Poll(members.get(cursor, None), seconds, queries.reading_of(members))
-
-    return queries.query_of(poll_of, cursor, WAIT, *queries.FRESHNESS)
-
-
-async def _read_news(
-    service: Service,
-    task_id: str,
-    query: Query[A | None],
-    poll: _Poll,
-    is_news: Callable[[A], bool],
-) -> Answered[A | None]:
-    """Answer *query* after each event of the task, until the answer is news or the wait is over."""
-    until = service.now() + poll.wait_seconds
-    with service.notifier.task_changing(task_id) as wakeup:
-        answered = await service.read(query, poll.reading)
-        while answered.value is not None and not is_news(answered.value):
-            if service.is_stopping or service.now() >= until:
-                break
-            async with service.while_visible(query, unknown_task(task_id)):
-                if not await wakeup.wait(until):
-                    break
-            since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
-            answered = await service.read(query, since)
-        return answered
-
-
 # Watching a task.
 
-CHANGE_CURSOR = _cursor_field(
+CHANGE_CURSOR = cursor_field(
     "w[0-9a-f]{16}", "The `next` value of the previous response. Without it, nothing is waited for."
 )
 
 
 class TaskChangeResponse(TypedDict):
     task: TaskResponse
-    next: Annotated[str, "It differs from `cursor` if the status or the progress has changed."]
+    next: Annotated[str, "It differs from `cursor` if status, progress or steps have changed."]
 
 
 @resource.get(
     "/{id}/watch",
     roles=READ + SUBMIT,
     scope=OWN_QUEUES,
-    query=_polling(CHANGE_CURSOR),
+    query=polling(CHANGE_CURSOR),
     problems=["task_unknown"],
 )
-async def watch_task(call: Call, task_id: str, poll: _Poll) -> Reply[TaskChangeResponse]:
-    """Get a task, or wait until its status or its progress changes."""
-    answered = await _read_news(
+async def watch_task(call: Call, task_id: str, poll: Poll) -> Reply[TaskChangeResponse]:
+    """Get a task, or wait until its status, its progress or its steps change."""
+    answered = await read_news(
         call.service, task_id, GetTask(task_id), poll, lambda now: _version_of(now) != poll.cursor
     )
     headers = read_headers(answered, poll.reading)
@@ -285,26 +243,46 @@ async def watch_task(call: Call, task_id: str, poll: _Poll) -> Reply[TaskChangeR
 
 
 def _version_of(view: TaskView) -> str:
+    steps = [count for _, count in view.step_counts or ()]
     # With `deliveries`, a task that has left its status and returned to it counts as changed.
-    watched = pack((view.status.value, view.deliveries, view.progress))
+    watched = pack((view.status.value, view.deliveries, view.progress, steps))
     return f"w{blake2b(watched, digest_size=8).hexdigest()}"
 
 
 # Reading the output.
 
-OUTPUT_CURSOR = _cursor_field(
+OUTPUT_CURSOR = cursor_field(
     "o[0-9a-f]{1,16}-[0-9a-f]{1,14}",
     "The `next` value of the previous response. Without it, the output is read from its beginning. "
     f"For server-sent events, the header {streams.LAST_SEEN} takes precedence.",
 )
-_OUTPUT_QUERY = _polling(OUTPUT_CURSOR)
+REPLACE = Field(
+    "replace",
+    field_types.one_of({"all": False, "newest": True}),
+    "Which values the reader discards when a step runs again: see `restarted` and `rewound`.",
+    default="all",
+)
+
+
+class _Reader(NamedTuple):
+    poll: Poll
+    rewinds: bool
+
+
+_OUTPUT_QUERY = queries.query_of(
+    lambda members: _Reader(poll_of(members, OUTPUT_CURSOR), members[REPLACE]),
+    OUTPUT_CURSOR,
+    WAIT,
+    REPLACE,
+    *queries.FRESHNESS,
+)
 # How often a silent stream asks the leader whether this node is still up to date.
 STREAM_WAIT_SECONDS = 5.0
 
 
 class _Item(TypedDict):
     run: Annotated[Count, "Which run has emitted the value: the task's `deliveries` at that time."]
-    step: Annotated[str | None, "Reserved; always null."]
+    step: Annotated[str | None, "The step whose function has emitted the value."]
     value: object
 
 
@@ -319,18 +297,19 @@ class OutputResponse(TypedDict):
     restarted: Annotated[
         bool, "A new run has replaced the values before `cursor`: discard them, then use `items`."
     ]
+    rewound: Annotated[Count, "With `replace=newest`: discard this many values before `cursor`."]
 
 
 async def _follow_output(request: web.Request, service: Service) -> web.StreamResponse:
     """Stream the output until the task ends. After any error, the reader reconnects."""
-    poll = _OUTPUT_QUERY.parse(HttpCall(service, request).query)
+    poll, rewinds = _OUTPUT_QUERY.parse(HttpCall(service, request).query)
     if seen := request.headers.get(streams.LAST_SEEN):
         try:
             poll = poll._replace(cursor=OUTPUT_CURSOR.check(seen))
         except Invalid as error:
             raise invalid([FieldError(streams.LAST_SEEN, error.errors[0][1])]) from None
     task_id = TASK_ID.read(request.match_info["id"])
-    page, _ = await _page(service, task_id, poll._replace(wait_seconds=0))
+    page, _ = await _page(service, task_id, _Reader(poll._replace(wait_seconds=0), rewinds))
     response = web.StreamResponse(headers=streams.EVENT_HEADERS)
     await response.prepare(request)
     if request.method != "HEAD":
@@ -340,8 +319,8 @@ async def _follow_output(request: web.Request, service: Service) -> web.StreamRe
                 await streams.send(request, response, await _frames(page))
                 if page.status.is_final or service.is_stopping:
                     break
-                poll = _Poll(_written(page.next), STREAM_WAIT_SECONDS, FRESH)
-                page, _ = await _page(service, task_id, poll)
+                poll = Poll(_written(page.next), STREAM_WAIT_SECONDS, FRESH)
+                page, _ = await _page(service, task_id, _Reader(poll, rewinds))
     async with streams.unless_stalled(request, streams.STALLED_SECONDS):
         await response.write_eof()
     return response
@@ -355,32 +334,36 @@ async def _follow_output(request: web.Request, service: Service) -> web.StreamRe
     problems=["task_unknown", "output_gone", "upgrade_pending"],
     events=_follow_output,
 )
-async def get_task_output(call: Call, task_id: str, poll: _Poll) -> Reply[OutputResponse]:
+async def get_task_output(call: Call, task_id: str, reader: _Reader) -> Reply[OutputResponse]:
     """Get the values that a task has emitted, or wait for the next ones.
 
     With `Accept: text/event-stream`, the values are streamed until the task ends.
     """
-    page, headers = await _page(call.service, task_id, poll)
+    page, headers = await _page(call.service, task_id, reader)
     output: OutputResponse = {
         "items": _items(page),
         "next": _written(page.next),
         "status": page.status.value,
         "restarted": page.is_restarted,
+        "rewound": page.rewound,
     }
     return Reply(output, headers=headers)
 
 
-async def _page(service: Service, task_id: str, poll: _Poll) -> tuple[OutputPage, dict[str, str]]:
+async def _page(
+    service: Service, task_id: str, reader: _Reader
+) -> tuple[OutputPage, dict[str, str]]:
     """The page after the poll's cursor, and the headers of its response.
 
     Raises:
         Problem: 410 if values after the cursor are no longer kept.
     """
     await service.check_rules(FEATURE.first_version, FEATURE.name)
-    query = GetOutput(task_id, _cursor_of(poll.cursor))
+    poll = reader.poll
+    query = GetOutput(task_id, _cursor_of(poll.cursor), rewinds=reader.rewinds)
     service.measures.output_readers += 1
     try:
-        answered = await _read_news(service, task_id, query, poll, _has_news)
+        answered = await read_news(service, task_id, query, poll, _has_news)
     finally:
         service.measures.output_readers -= 1
     headers = read_headers(answered, poll.reading)
@@ -392,19 +375,27 @@ async def _page(service: Service, task_id: str, poll: _Poll) -> tuple[OutputPage
             f"{page.missed:,} values of the output of task {task_id} are no longer kept: a task "
             f"keeps {OUTPUT_BYTES_MAX:,} bytes, or fewer if the cluster's memory is full",
             headers=headers,
-            members={"oldest": oldest, "missed": page.missed, "restarted": page.is_restarted},
+            members={
+                "oldest": oldest,
+                "missed": page.missed,
+                "restarted": page.is_restarted,
+                "rewound": page.rewound,
+            },
         )
     return page, headers
 
 
 def _has_news(page: OutputPage) -> bool:
-    return bool(page.values or page.missed or page.is_restarted or page.status.is_final)
+    return bool(
+        page.values or page.missed or page.is_restarted or page.rewound or page.status.is_final
+    )
 
 
 def _items(page: OutputPage) -> list[_Item]:
+    sources = page.sources or [Source(None, page.run, 0)] * len(page.values)
     return [
-        {"run": page.run, "step": None, "value": Stored(value, Format.MSGPACK)}
-        for value in page.values
+        {"run": source.run, "step": source.step, "value": Stored(value, Format.MSGPACK)}
+        for value, source in zip(page.values, sources, strict=True)
     ]
 
 
@@ -414,6 +405,9 @@ async def _frames(page: OutputPage) -> bytes:
     frames = []
     if page.is_restarted:
         frames.append(_frame(OutputCursor(token, count), "event: restart\n", b"{}"))
+    if page.rewound:
+        rewound = await written({"count": page.rewound}, Format.JSON)
+        frames.append(_frame(OutputCursor(token, count), "event: rewind\n", rewound))
     for number, item in enumerate(_items(page), start=count + 1):
         frames.append(_frame(OutputCursor(token, number), "", await written(item, Format.JSON)))
     if page.status.is_final:

@@ -48,11 +48,14 @@ def cursor_field(pattern: str, description: str) -> Field[str]:
 
 
 def polling(cursor: Field[str]) -> queries.QueryParser[Poll]:
-    def poll_of(members: Members) -> Poll:
-        seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
-        return Poll(members.get(cursor, None), seconds, queries.reading_of(members))
+    return queries.query_of(
+        lambda members: poll_of(members, cursor), cursor, WAIT, *queries.FRESHNESS
+    )
 
-    return queries.query_of(poll_of, cursor, WAIT, *queries.FRESHNESS)
+
+def poll_of(members: Members, cursor: Field[str]) -> Poll:
+    seconds = min(members[WAIT] / 1000, WAIT_SECONDS_MAX)
+    return Poll(members.get(cursor, None), seconds, queries.reading_of(members))
 
 
 async def read_news(

@@ -63,6 +63,7 @@ class StepPageResponse(TypedDict):
         "forget the steps that you have, because a retry or a restart may have discarded them.",
     ]
     restarts: Annotated[Count, "How often the task has restarted."]
+    emitted: Annotated[Count, "How many of the values that it emits outside steps a replay skips."]
     discarded: Annotated[
         dict[str, Count],
         "How often a retry has discarded each function step since the last restart. It is empty "
@@ -87,6 +88,7 @@ def shown_page(page: StepPage) -> StepPageResponse:
         "next": _written(page.next),
         "after": None if page.after is None else _written(page.after),
         "restarts": page.restarts,
+        "emitted": page.emitted,
         "discarded": dict(page.discarded),
     }
 

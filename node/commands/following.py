@@ -42,6 +42,9 @@ def follow_output(
         nonlocal is_line_open
         async for value in client.handle(task_id).output(
             on_restart=lambda: warn("the task runs again; what follows replaces the output above"),
+            on_rewind=lambda count: warn(
+                f"a step runs again, and replaces the last {count:,} values"
+            ),
             on_gap=lambda missed: warn(f"{missed:,} values are no longer kept"),
         ):
             if wants_text and isinstance(value, str):

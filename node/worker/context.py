@@ -237,7 +237,7 @@ class Context:
         Raises:
             TypeError, ValueError, OverflowError: the value cannot be serialized, or exceeds 1 MiB.
         """
-        self.on_emit(value)
+        (self.on_emit if self.workflow is None else self.workflow.emit)(value)
 
     def checkpoint(self, value: Any) -> None:
         """Save *value* for the task's next attempt, in case this one does not finish.

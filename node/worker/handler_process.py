@@ -45,7 +45,7 @@ from quorate.node.worker.outcomes import (
     exited,
     failure,
 )
-from quorate.node.worker.output import emitted
+from quorate.node.worker.output import emitted, step_and_value
 from quorate.node.worker.process_pool import Place, ProcessSetup
 from quorate.node.worker.resources import Resource
 from quorate.node.worker.run_logs import mark_records
@@ -139,7 +139,7 @@ class _Reporter:
             resources=resources,
             on_progress=lambda value: self._send("progress", value),
             on_checkpoint=lambda value: self._send("checkpoint", value),
-            on_emit=lambda value: self._send("emit", emitted(value)[0]),
+            on_emit=self._emit,
         )
 
     def keep_logs(self, _context: Context) -> None:
@@ -176,6 +176,10 @@ class _Reporter:
         kind = "failed" if outcome.started else "not_started"
         details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
         self._send(kind, outcome.error, *details)
+
+    def _emit(self, given: Any) -> None:
+        step, value = step_and_value(given)
+        self._send("emit", [step, emitted(value)[0]])
 
     def _send(self, *message: Any) -> None:
         packed = msgpack.packb((self._token, *message), default=simplified)

@@ -54,6 +54,18 @@ _VALUES = _Kind("output", "emit", "values", 0, 0.02, UNSENT_BYTES_MAX)
 _LINES = _Kind("logs", "keep_logs", "lines", 0.25, 0.25, 2 * LOGS_BYTES_MAX)
 
 
+class OfStep(NamedTuple):
+    """A value that the function of a step has emitted."""
+
+    step: str
+    value: Any
+
+
+def step_and_value(given: Any) -> tuple[str, Any]:
+    """The step that has emitted a value, or else an empty name, and the value itself."""
+    return given if type(given) is OfStep else ("", given)
+
+
 def emitted(value: Any) -> tuple[Any, int]:
     """Return a copy of *value* as the cluster will store it, and the bytes that it takes there.
 
@@ -101,9 +113,22 @@ class OutputSender:
 class RunOutput:
     """What one run emits and logs. `emit` and `keep_line` can be called from any thread."""
 
-    __slots__ = ("_is_closed", "_lines", "_sender", "_task_id", "_token", "_values", "keeps_logs")
+    __slots__ = (
+        "_is_closed",
+        "_lines",
+        "_replayed",
+        "_sender",
+        "_task_id",
+        "_token",
+        "_values",
+        "keeps_logs",
+    )
 
-    def __init__(self, sender: OutputSender, task_id: str, token: int) -> None:
+    def __init__(
+        self, sender: OutputSender, task_id: str, token: int, steps: Mapping[str, Any] | None = None
+    ) -> None:
+        # How many of the next values from outside steps the earlier runs have stored.
+        self._replayed = 0 if steps is None else steps["emitted"]
         self.keeps_logs = sender.keeps_logs
         self._sender = sender
         self._task_id = task_id
@@ -115,12 +140,17 @@ class RunOutput:
 
     def emit(self, value: Any) -> None:
         """Queue *value*. Off the event loop, wait while too much is unsent."""
+        step, value = step_and_value(value)
+        with self._sender.lock:
+            if self._replayed and not step:
+                self._replayed -= 1
+                return
         copy, size = emitted(value)
         with self._sender.lock:
             if self._is_closed:
                 return
             values = self._values = self._values or self._open(_VALUES)
-            values.add(copy, size)
+            values.add(OfStep(step, copy) if step else copy, size)
             if threading.get_ident() != self._sender.thread:
                 values.block_while_full()
 
@@ -277,6 +307,8 @@ class _Batches:
             self._is_sending = bool(items)
             self._taken.notify_all()
         body = {"id": self._task_id, "lease_token": self._token, "offset": offset}
+        if OfStep in map(type, items):
+            body["steps"], items = map(list, zip(*map(step_and_value, items), strict=True))
         return {**body, self._kind.member: items} if items else None
 
     async def _send(self, body: Mapping[str, Any]) -> None:

@@ -27,7 +27,7 @@ from quorate.node.local.child_process import PARENT_VARIABLE
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.exceptions import RaisedInProcess
 from quorate.node.worker.outcomes import ProcessFailedError, ProcessNotReady, Suspended, is_stopped
-from quorate.node.worker.output import RunOutput
+from quorate.node.worker.output import OfStep, RunOutput
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.run_variables import adopt
 from quorate.node.worker.steps.link import RunLink
@@ -401,7 +401,7 @@ async def _pass_on(kind: str, value: Any, context: Context, output: RunOutput | 
         case "checkpoint":
             context.checkpoint(value)
         case "emit":
-            context.emit(value)
+            context.emit(OfStep(*value) if value[0] else value[1])
             if output is not None:  # The handler waits as soon as its socket is full.
                 await output.wait_while_full()
         case "variable":

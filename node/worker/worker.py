@@ -441,7 +441,7 @@ class TaskWorker:
             self._process_middleware if handler.in_process else self._middleware,
             self._resources.values,
             self._variables,
-            RunOutput(self._output, lease["id"], token),
+            RunOutput(self._output, lease["id"], token, lease.get("steps")),
             self._steps,
         )
         try:

@@ -6,6 +6,7 @@ values are dropped instead.
 
 from __future__ import annotations
 
+from itertools import groupby
 from typing import Any
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
@@ -20,12 +21,13 @@ from quorate.cluster.state_machine.output.commands import (
     KeepLogs,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases
+from quorate.cluster.state_machine.tasks import leases, step_output
 
 
 def _described(command: Emit | KeepLogs) -> dict[str, Any]:
@@ -58,7 +60,11 @@ def emit(state: State, command: Emit) -> Appended | Refused:
     if run.output is None or run.output.lease_token != command.lease_token:
         state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
         run.output = Stream(command.lease_token)
-    appended = _append(state, run.output, command, OUTPUT_BYTES_MAX, quota.left_for_output(state))
+    if command.steps or task.spec.has_steps:
+        step_output.sources_of(state, run, run.output)
+    appended = _append(
+        state, run.output, command, OUTPUT_BYTES_MAX, quota.left_for_output(state), run
+    )
     if appended.added:
         state.happened("output", task, worker_id=run.worker_id, attempt=run.attempts + 1)
     return appended
@@ -87,7 +93,7 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
         # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
         run.logs.dropped = min(run.logs.dropped, OFFSET_MAX)
         run.logs.lease_token, run.logs.start = command.lease_token, run.logs.end
-    return _append(state, run.logs, command, LOGS_BYTES_MAX, quota.left_for_details(state))
+    return _append(state, run.logs, command, LOGS_BYTES_MAX, quota.left_for_details(state), run)
 
 
 def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
@@ -108,15 +114,27 @@ def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refu
 
 
 def _append(
-    state: State, stream: Stream, command: Emit | KeepLogs, size_max: int, left: int
+    state: State, stream: Stream, command: Emit | KeepLogs, size_max: int, left: int, run: Run
 ) -> Appended:
     """Append what is new. The stream may grow by *left* bytes, and up to *size_max*."""
-    size, dropped = stream.size, stream.dropped
-    first = stream.start + command.offset
+    size, dropped, memory = stream.size, stream.dropped, stream.memory
+    # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
+    first = min(stream.start + command.offset, max(stream.end, 2 * OFFSET_MAX))
     if first > stream.end:
         stream.skip_to(first)
     new = command.values[stream.end - first :]
+    if stream.sources is not None and isinstance(command, Emit):
+        names = command.steps[stream.end - first :] or (None,) * len(new)
+        _note_sources(stream.sources, run, stream.end, names)
     stream.extend(new)
     stream.trim(min(size_max, size + max(0, left)))
-    state.bytes_used += stream.size - size
+    state.bytes_used += stream.memory - memory
     return Appended(len(new), stream.dropped - dropped)
+
+
+def _note_sources(sources: Sources, run: Run, first: int, names: tuple[str | None, ...]) -> None:
+    position = 0 if run.steps is None else run.steps.ended
+    for name, same in groupby(names):
+        count = len(list(same))
+        sources.extend(Source(name, run.deliveries, position if name is None else 0), first, count)
+        first += count

@@ -5,7 +5,7 @@ Workers import this module, so it must not import the state.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -27,7 +27,7 @@ class Appended(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Emit(Command[Appended | Refused]):
-    """Append values to the output of a run. The output of earlier runs is discarded.
+    """Append values to the output of a run. Without steps, that of earlier runs is discarded.
 
     *offset* is how many values the run has emitted before these. Values that are stored already are
     skipped, so a batch may be repeated. Values before *offset* that never came count as dropped.
@@ -39,6 +39,8 @@ class Emit(Command[Appended | Refused]):
     offset: int
     values: tuple[bytes, ...]  # Each is msgpack.
     namespace: str = DEFAULT_NAMESPACE
+    # For each value, the step whose function has emitted it. Empty if no step has.
+    steps: tuple[str | None, ...] = field(default=(), metadata={"since": 4})
 
 
 @dataclass(frozen=True, slots=True)

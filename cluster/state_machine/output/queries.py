@@ -8,9 +8,11 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import step_output
 
 PAGE_VALUES_MAX = 2_000  # Twice a batch, so that a reader can catch up with a busy writer.
 
@@ -39,6 +41,8 @@ class OutputPage(NamedTuple):
     values: tuple[bytes, ...] = ()
     is_restarted: bool = False  # A new run has replaced the values before the cursor.
     missed: int = 0  # How many values after the cursor are gone. If any, the page has no values.
+    sources: tuple[Source, ...] = ()  # Of each value, if the task has steps.
+    rewound: int = 0  # How many values before the cursor were replaced: see `GetOutput.rewinds`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +53,9 @@ class GetOutput(Query[OutputPage | None]):
     after: OutputCursor = BEGINNING
     limit: int = PAGE_VALUES_MAX
     namespace: str = DEFAULT_NAMESPACE
+    # Whether the reader can discard only its newest values when a step runs again. If not, it
+    # starts from the beginning.
+    rewinds: bool = False
 
 
 @answers(GetOutput, scope=no_queue, hides=Hides.ANSWER)
@@ -59,24 +66,39 @@ def get_output(state: State, query: GetOutput) -> OutputPage | None:
         return None
     run, after = task.run, query.after
     page = OutputPage(task.spec.queue, task.status, after)
-    if run is None or run.lease_token is None or run.lease_token < after.lease_token:
+    if run is None or run.lease_token is None:
         return page
-    if run.lease_token > after.lease_token:
-        page = page._replace(is_restarted=after.count > 0, next=OutputCursor(run.lease_token))
-    # A new lease replaces the output at once, although its memory is freed only by the next `Emit`.
-    output, count = run.output, page.next.count
-    if output is None or output.lease_token != run.lease_token:
+    output = step_output.current(run)
+    sources = None if output is None else output.sources
+    epoch = run.lease_token if sources is None else sources.epoch
+    if epoch > after.lease_token:
+        page = _after_replacement(page, query, epoch, sources)
+    if output is None or epoch < after.lease_token:
         return page
+    count = page.next.count
     missed = max(0, output.dropped - count)
     values = () if missed else output.read(count, query.limit)
+    if sources is not None and values:
+        page = page._replace(sources=sources.read(count - output.dropped, len(values)))
     count += missed + len(values)
     return page._replace(
         status=PROCESSING if count < output.end else task.status,
-        next=OutputCursor(run.lease_token, count),
+        next=OutputCursor(epoch, count),
         run=run.deliveries,
         values=values,
         missed=missed,
     )
+
+
+def _after_replacement(
+    page: OutputPage, query: GetOutput, epoch: int, sources: Sources | None
+) -> OutputPage:
+    """Move the reader back to the last of its values that is still valid."""
+    token, count = query.after
+    kept = 0 if sources is None else min(count, sources.unchanged_since(token))
+    if kept == count or (kept and query.rewinds):
+        return page._replace(rewound=count - kept, next=OutputCursor(epoch, kept))
+    return page._replace(is_restarted=True, next=OutputCursor(epoch))
 
 
 class Logs(NamedTuple):

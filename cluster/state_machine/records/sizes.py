@@ -208,7 +208,7 @@ def _outcome_bytes(outcome: StepOutcome) -> int:
 
 def stream_bytes(stream: Stream | None) -> int:
     """Size of a task's output or logs."""
-    return 0 if stream is None else STREAM_BYTES + stream.size
+    return 0 if stream is None else STREAM_BYTES + stream.memory
 
 
 def exceptions_bytes(exceptions: tuple[RaisedException, ...]) -> int:

@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelle
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepPage
-from quorate.cluster.state_machine.tasks import durations, step_pages, transitions
+from quorate.cluster.state_machine.tasks import durations, step_output, step_pages, transitions
 
 # The first state machine version that passes a task's progress on to its next run.
 PROGRESS_KEPT_FROM: Final = 2
@@ -51,6 +51,8 @@ def grant(state: State, task: Task, worker: Worker) -> None:
     state.newest_token = token = state.newest_token + 1
     run = task.run or transitions.run_of(state, task)
     durations.add_wait(state, task, run)
+    if run.output is not None and task.spec.has_steps:
+        step_output.pass_on(state, run, token)
     run.worker_id = worker.id
     run.code_version = worker.code_version
     run.lease_token = token

@@ -10,6 +10,7 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepCursor, StepKind, StepPage, StepView
+from quorate.cluster.state_machine.tasks import step_output
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.
@@ -41,6 +42,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         following,
         own.restarts,
         tuple(own.discarded.items()) if after is None and own.discarded else (),
+        step_output.emitted(run),
     )
 
 

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.step_values import (
     StepKind,
     StepStatus,
 )
-from quorate.cluster.state_machine.tasks import steps
+from quorate.cluster.state_machine.tasks import step_output, steps, transitions
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 
@@ -33,6 +33,7 @@ def discard(state: State, task: Task, own: Steps, start: Step | None) -> dict[st
     lost = [step for step in own.by_name.values() if _is_lost(step, horizon, start)]
     if lost:
         steps.discard(state, task, lost)
+        step_output.retried(transitions.run_of(state, task), lost)
     own.has_restarted_cancelled = False
     _remember(state, task, own, [step.name for step in lost if step.kind is StepKind.FUNCTION])
     return {

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.tasks import (
     leases,
     outcomes,
     overruns,
+    step_output,
     steps,
     suspects,
     transitions,
@@ -148,6 +149,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     run.progress = checkpoint
     run.progress_content_type = None if checkpoint is None else command.content_type
     _start_over(state, task, own, dict(command.read))
+    step_output.restarted(state, run)
     attempt = run.attempts + 1
     reset_attempts(state, run)
     run.worker_id = None

@@ -20,6 +20,7 @@ from quorate.node.worker.actions import Object
 from quorate.node.worker.context import Context, GiveUp
 from quorate.node.worker.exceptions import frames_of_handler
 from quorate.node.worker.outcomes import Completed, HandlerCancelledError, Suspended
+from quorate.node.worker.output import OfStep
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import (
@@ -124,6 +125,12 @@ class LeasedWorkflow(Workflow):
     @property
     def defers_cancel(self) -> bool:
         return self.replay.is_cancelling and self._ending is None and self.calling_step is None
+
+    def emit(self, value: Any) -> None:
+        # What a handler emits while it unwinds, in `finally`, a replay would not repeat.
+        step = self.calling_step
+        if self._ending is None and (step is None or step in self.replay.running):
+            super().emit(value if step is None else OfStep(step.name, value))
 
     def _reject(self, mistake: GiveUp) -> NoReturn:
         self._unwind(mistake)

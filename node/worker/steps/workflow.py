@@ -124,6 +124,10 @@ class Workflow(ABC):
         """Whether the caller's next wait will raise the task's cancellation."""
         return False
 
+    def emit(self, value: Any) -> None:
+        """Append *value* to the task's output."""
+        self.context.on_emit(value)
+
     def step_key(self) -> str:
         """The key of the step whose function is calling."""
         if (step := self.calling_step) is None:

@@ -76,7 +76,13 @@ async def test_values_of_any_kind_are_read_once(http, queue):
     assert added == [4, 0]
     assert page["items"] == [{"run": 1, "step": None, "value": value} for value in values]
     assert (page["status"], page["restarted"]) == ("processing", False)
-    assert last == {"items": [], "next": page["next"], "status": "completed", "restarted": False}
+    assert last == {
+        "items": [],
+        "next": page["next"],
+        "status": "completed",
+        "restarted": False,
+        "rewound": 0,
+    }
 
 
 async def test_a_long_poll_waits_for_values_and_not_for_progress(http, queue):

@@ -1,0 +1,97 @@
+"""Keeps the output of a task with steps from one run to the next.
+
+A saved step does not run again, so its values stay. Those of other steps are removed when the next
+run begins. The handler's own values stay too: its lease tells a replay how many of them to skip.
+"""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.sources import CUTS_MAX, Source, Sources
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.streams import Stream
+from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.state import State
+
+
+def current(run: Run) -> Stream | None:
+    """The output, unless a newer lease has replaced it. Only the next `Emit` frees that."""
+    output = run.output
+    return output if output is not None and output.lease_token == run.lease_token else None
+
+
+def sources_of(state: State, run: Run, output: Stream) -> Sources:
+    """The sources of the values. Values from before the first step are the handler's own."""
+    if output.sources is None:
+        sources = output.sources = Sources(output.lease_token)
+        sources.extend(Source(None, run.deliveries, 0), 0, len(output))
+        sources.emitted = output.end
+        state.bytes_used += sources.size
+    return output.sources
+
+
+def emitted(run: Run) -> int:
+    """How many values from outside its steps a replay must skip."""
+    output = current(run)
+    return 0 if output is None or output.sources is None else output.sources.emitted
+
+
+def pass_on(state: State, run: Run, token: int) -> None:
+    """Give the output of the last run to the new lease *token*."""
+    output = current(run)
+    if output is None or run.steps is None:
+        return
+    sources = sources_of(state, run, output)
+    outdated = {
+        number: source
+        for number, source in sources.by_number.items()
+        if number >= sources.settled and _is_outdated(source, run.steps, sources.outdated_from)
+    }
+    if outdated:
+        state.bytes_used -= sizes.stream_bytes(output)
+        _remove(output, sources, outdated, token)
+        state.bytes_used += sizes.stream_bytes(output)
+    sources.outdated_from = None
+    output.lease_token, output.start = token, output.end
+
+
+def restarted(state: State, run: Run) -> None:
+    """Keep all values so far for good, because the handler goes on from a checkpoint."""
+    if (output := current(run)) is not None:
+        sources = sources_of(state, run, output)
+        sources.emitted, sources.settled = 0, sources.count
+
+
+def retried(run: Run, discarded: list[Step]) -> None:
+    """Have the handler's own values replaced from the first discarded step on."""
+    sources = None if run.output is None else run.output.sources
+    if sources is not None:
+        positions = [sources.outdated_from, *[step.position for step in discarded]]
+        sources.outdated_from = min(filter(None, positions), default=None)
+
+
+def _is_outdated(source: Source, own: Steps, outdated_from: int | None) -> bool:
+    if source.step is not None:
+        return source.step not in own.by_name
+    return outdated_from is not None and source.position >= outdated_from
+
+
+def _remove(output: Stream, sources: Sources, outdated: dict[int, Source], token: int) -> None:
+    cut = min([sources.firsts[number] for number in outdated])
+    begin = max(cut, output.dropped)
+    numbers = sources.of_values[begin - output.dropped :]
+    values = output.read(begin, len(numbers))
+    output.truncate(cut)
+    for number, value in zip(numbers, values, strict=True):
+        if number in outdated:
+            sources.emitted -= outdated[number].step is None
+            continue
+        if sources.firsts.get(number, 0) > output.end:
+            sources.firsts[number] = output.end
+        sources.of_values.append(number)
+        output.extend((value,))
+    for number in outdated:
+        sources.forget(number)
+    sources.firsts = {number: min(first, output.end) for number, first in sources.firsts.items()}
+    sources.cuts = (*sources.cuts[1 - CUTS_MAX :], (sources.epoch, cut))
+    sources.epoch = token

@@ -1,0 +1,67 @@
+"""Readers get each value of a workflow once, although its handler runs several times."""
+
+import asyncio
+from itertools import islice
+
+import pytest
+
+from quorate import Context, task
+from quorate.gateway.client.following import _Received
+from tests.node.worker.steps import streaming
+from tests.node.worker.steps.trail import settle, started
+
+TEXT = ["hello", *(f"{turn}{part}" for turn in range(100) for part in "ab"), "bye"]
+
+
+@pytest.mark.parametrize("processes", [False, True])
+def test_only_the_values_of_a_step_that_runs_again_are_replaced(quorate_cluster, processes):
+    quorate_cluster.serve(streaming, slots=1, processes=processes)
+    handle = streaming.agent.submit()
+    notices = []
+    rewinding = handle.output(on_rewind=notices.append)
+    restarting = handle.output(on_restart=lambda: notices.append("restart"))
+    for reader in (rewinding, restarting):
+        assert list(islice(reader, 103)) == [*TEXT[:102], "cut off"]
+
+    settle(quorate_cluster)
+    quorate_cluster.advance(700)
+    settle(quorate_cluster)
+    handle.signal("done")
+
+    assert (list(rewinding), list(restarting)) == (TEXT[101:], TEXT)
+    assert notices == [2, "restart"]
+
+
+def test_a_restart_keeps_the_output_and_a_replay_adds_none(quorate_cluster):
+    @task("counts")
+    async def counts(context: Context) -> None:
+        count = context.last_checkpoint or 0
+        context.emit(count)
+        await context.step("say", context.emit, "said")
+        if count < 2:
+            context.restart(count + 1)
+
+    handle = started(quorate_cluster, counts, replay=True)
+
+    assert list(handle.output()) == [0, "said", 1, "said", 2, "said"]
+
+
+def test_a_branch_that_never_stops_emitting_does_not_keep_a_step_unsaved(quorate_cluster):
+    @task("chatters")
+    async def chatters(context: Context) -> str:
+        async def chatter() -> None:
+            while True:
+                context.emit(".")
+                await asyncio.sleep(0)
+
+        return (await context.first(context.step("a", chatter), context.step("b", int))).name
+
+    assert started(quorate_cluster, chatters).result() == "b#1"
+
+
+def test_a_reader_is_not_told_to_discard_values_that_it_has_missed():
+    received = _Received()
+    received.go_on(2, missed=0)
+    received.go_on(3, missed=10)
+
+    assert [received.go_back(5), received.go_back(9), received.go_back(1)] == [3, 1, 1]
