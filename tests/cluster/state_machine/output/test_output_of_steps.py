@@ -16,6 +16,7 @@ from tests.cluster.state_machine.output.test_output import THIRD, output, runnin
 class Handler:
     def __init__(self):
         self.driver = running_task()
+        self.driver.register(runs_steps=True)
         self.sent = {}
 
     def send(self, command, *fields, **options):

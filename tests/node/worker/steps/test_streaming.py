@@ -65,3 +65,14 @@ def test_a_reader_is_not_told_to_discard_values_that_it_has_missed():
     received.go_on(3, missed=10)
 
     assert [received.go_back(5), received.go_back(9), received.go_back(1)] == [3, 1, 1]
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_watch_yields_when_only_the_steps_change():
+    handle = streaming.agent.submit()
+    changes = handle.watch()
+    assert next(changes)["step_counts"] is None
+
+    handle.signal("done")
+
+    assert next(changes)["step_counts"]["completed"] == 1
