@@ -409,6 +409,9 @@ class Clients(RuleBasedStateMachine):
             queues.setdefault(task.spec.queue, []).append(task)
         for name in self.reference.paused:
             queues.setdefault(name, [])
+        # A run that has timed out keeps its queue. The reference does not follow such runs.
+        for overrun in self.machine.state.flow.overruns.by_deadline:
+            queues.setdefault(overrun.spec.queue, [])
         assert [
             (view.name, view.is_paused, dict(view.by_status))
             for view in self.machine.answer(ListQueues()).queues

@@ -219,6 +219,10 @@ class History:
                 name: (step.status, step.result, step.task and step.task.id)
                 for name, step in task.steps.items()
             }
+            if task.status == "cancelled" and not task.runs_anyway:
+                # Of several dependencies that did not complete, any may have cancelled the task.
+                for name in (f"dependency:{each.id}" for each in task.dependencies):
+                    found[name], expected[name] = found[name][1:], expected[name][1:]
             assert (page.status, found) == (task.status, expected), task.id
 
 

@@ -1,10 +1,14 @@
 """Adding steps, sleeping, suspending, and reading steps."""
 
+import json
+
 import pytest
 
 from quorate.cluster.state_machine.commands import Refusal, SetCalendar
 from quorate.cluster.state_machine.new_cluster import leap
+from quorate.cluster.state_machine.registry import REGISTRY
 from quorate.cluster.state_machine.scheduling.commands import Leave
+from quorate.cluster.state_machine.scope import AddsTasks, UsesTask
 from quorate.cluster.state_machine.step_values import StepCursor
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.cluster.state_machine.workflows.commands import (
@@ -277,3 +281,23 @@ def test_a_task_remembers_few_workers_that_keep_its_steps(driver):
         driver.suspend("a", "f", cursor=driver.start("a").steps.next)
 
     assert len(driver.machine.state.task("default", "a").run.steps.readers) == READERS_MAX
+
+
+def test_the_log_shows_the_names_of_steps_but_no_results():
+    adding = AddSteps("a", 1, (saved("f", b"secret"), NewStep("c", task=0)), (new("c"),))
+    suspending = Suspend("a", 1, (("f", "c"), ("s",)))
+
+    added, suspended = (
+        REGISTRY.commands[type(each)].describe(each) for each in (adding, suspending)
+    )
+
+    assert (added["steps"], added["tasks"][0]["id"]) == (["f", "c"], "c")
+    assert "secret" not in json.dumps(added)
+    assert suspended["until"] == "3 steps in 2 lists"
+
+
+def test_a_token_needs_the_queues_of_the_children_that_it_adds():
+    scope, children = REGISTRY.commands[AddSteps].scope, (new("c"),)
+
+    assert scope(AddSteps("a", 1, ())) == (UsesTask("a"),)
+    assert scope(AddSteps("a", 1, (), children)) == (UsesTask("a"), AddsTasks(children))
