@@ -116,7 +116,9 @@ def register(state: State, command: Register) -> Registered | Refused:
         epoch=-1,  # Lower than the epoch of any offer.
         number=state.newest_number,
         code_version=command.code_version,
-        has_child_processes=command.has_child_processes,
+        has_child_processes=(
+            command.has_child_processes and state.machine_version >= suspects.HALVING_FROM
+        ),
         runs_steps=runs_steps,
     )
     namespace = state.open_namespace(worker.namespace)

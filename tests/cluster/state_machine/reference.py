@@ -162,7 +162,7 @@ class Reference(Rules):
                 slots=command.slots,
                 node=command.node,
                 number=self.next(),
-                has_child_processes=command.has_child_processes,
+                has_child_processes=command.has_child_processes and self.version >= 4,
             )
             self.hear(worker)
             self.tell("worker_joined", worker.id)
