@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
@@ -55,6 +55,9 @@ class _Followed:
     newest: int = 0  # The number of the latest due time that produced a task.
     # Whether missed due times may wait for each other, while later ones are already skipped.
     had_backlog: bool = False
+    # Whether new due times may have run before that backlog, because overlaps were allowed later.
+    is_overtaken: bool = False
+    numbers: set[int] = field(default_factory=set)  # Of the due times that produced a task.
 
     @property
     def every_ms(self) -> int:
@@ -174,6 +177,7 @@ class SchedulePromises:
         known.definition = definition
         known.heard_ms = cluster_ms
         known.had_backlog |= self._has_backlog(name)
+        known.is_overtaken |= known.had_backlog and definition.overlap is Overlap.ALLOW
         known.is_in_order &= definition.overlap in (Overlap.SKIP, Overlap.ALLOW)
 
     def _happened(self, event: Event, name: str) -> Iterator[Finding]:
@@ -224,7 +228,10 @@ class SchedulePromises:
         number = followed.number_of(task.run_at_ms)
         is_next = number == followed.done
         if followed.had_backlog and self._machine.version >= BACKLOG_FROM:
-            is_next = number > followed.newest
+            is_next = number > followed.newest or (
+                followed.is_overtaken and number not in followed.numbers
+            )
+        followed.numbers.add(number)
         followed.newest = number
         if followed.is_in_order and not is_next:
             yield (
