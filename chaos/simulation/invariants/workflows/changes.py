@@ -56,6 +56,7 @@ class Change(NamedTuple):
     # The tasks that may have changed, as far as they exist before and afterwards.
     before: Mapping[str, TaskCopy]
     after: Mapping[str, TaskCopy]
+    is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     reply: Any = None
 
     @property
@@ -118,7 +119,10 @@ class _Replay:
         after = {each: copy for each in named if (copy := self._copy(each))}
         tasks.update(after)
         times = machine.wall_time_ms, machine.wall_time_ms + machine.calendar_offset_ms
-        self._changes.append(Change(machine.applied_index, *times, command, events, before, after))
+        is_settled = command is None and machine.state.units_left > 0
+        self._changes.append(
+            Change(machine.applied_index, *times, command, events, before, after, is_settled)
+        )
 
     def _copy(self, task_id: str) -> TaskCopy | None:
         task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)

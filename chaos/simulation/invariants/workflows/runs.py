@@ -47,7 +47,7 @@ class RunPromises:
             task = self._tasks.get(task_id)
             if task is None or task.status.is_final or (task.cancel_requested and rule == _ORPHANS):
                 del self._doomed[task_id, rule]
-            elif change.command is None and index < change.log_index:
+            elif change.is_settled and index < change.log_index:
                 yield rule, f"{task_id} is still {task.status}"
 
     def _note_orphans(self, change: Change) -> None:

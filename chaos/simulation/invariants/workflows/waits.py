@@ -1,7 +1,6 @@
 """Checks when and how open steps end, and when blocked tasks wake.
 
-The end of a task may reach its dependants in the next entry. More delay needs more tasks than a
-simulated run has.
+The end of a task may reach its dependants in the next entry whose work budget allows it.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ class WaitPromises:
                 del self._sleeps[task_id, name]
             if status is StepStatus.COMPLETED and left_ms > 0:
                 yield "a sleep never ends early", what
-            elif status is OPEN and left_ms <= 0 and change.command is None:
+            elif status is OPEN and left_ms <= 0 and change.is_settled:
                 yield "a sleep ends on time", what
             elif status is OPEN and task_id in change.after and _is_called_off(change, task_id):
                 yield "cancelling a task cancels its sleeps", what
@@ -93,7 +92,7 @@ class WaitPromises:
             task_id, name = step
             status, owed = _status(change, *step), self._owed.get(step)
             if status is OPEN:
-                if owed and change.command is None and owed.log_index < change.log_index:
+                if owed and change.is_settled and owed.log_index < change.log_index:
                     yield "a step ends when its task ends", f"{name} of {task_id} waits for {other}"
                 continue
             del self._awaited[step]
