@@ -96,7 +96,7 @@ async def _put_to_sleep(client: Client, asleep: int, total: int) -> None:
 async def _until(client: Client, queue: str, status: str, count: int) -> None:
     while True:
         if any(
-            each["name"] == queue and each["counts"][status] == count
+            each["name"] == queue and each["depth"][status] == count
             for each in await client.queues()
         ):
             return

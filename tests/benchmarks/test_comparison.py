@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -41,3 +42,21 @@ def test_every_column_of_quorate_is_measured() -> None:
     assert name == "Quorate"
     assert len(cells) == len(report.COLUMNS)
     assert "-" not in cells
+
+
+def test_every_column_of_the_workflows_is_measured() -> None:
+    done = run("workflows.py", "--quick", "--systems", "quorate")
+
+    assert done.returncode == 0, done.stderr
+    name, *cells = done.stdout.splitlines()[2].strip("| ").split(" | ")
+    assert name == "Quorate"
+    assert len(cells) == 4
+    assert "-" not in cells
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+def test_every_figure_of_large_workflows_is_measured() -> None:
+    done = run("large_workflows.py", "--quick", "--json")
+
+    assert done.stdout, done.stderr
+    assert len(json.loads(done.stdout)["results"]) == 7
