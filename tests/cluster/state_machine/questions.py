@@ -108,6 +108,7 @@ TYPE_OPTIONS = st.builds(
     requires=st.sampled_from([None, (), ("gpu",)]),
     meta=st.sampled_from([None, (("of", "the type"),)]),
     limits=st.sampled_from([None, None, (("api", 1),)]),
+    notify=st.none(),
 )
 OPTIONS_SET = st.builds(
     SetTypeOptions, st.lists(TYPES).map(tuple), st.lists(TYPE_OPTIONS, max_size=3).map(tuple)
@@ -143,6 +144,8 @@ FILTERS = st.builds(
     tenant=st.sampled_from([None] * 9 + ["acme"]),
     key=st.sampled_from([None] * 9 + ["k"]),
     origin=st.sampled_from([None] * 9 + ["t0"]),
+    parent=st.none(),
+    signal=st.none(),
 )
 ACTIONS = st.builds(
     ActOnTasks,
