@@ -36,6 +36,10 @@ class Step(Coroutine[Any, Any, R_co]):
     def __await__(self) -> Generator[Any, None, R_co]:
         raise NotImplementedError
 
+    def __bool__(self) -> bool:
+        # Otherwise `if context.signal("approved")` would go on without an approval.
+        raise TypeError(f"{self!r} is not its result: await it, or call its result()")
+
     def __repr__(self) -> str:
         return f"<step {self.name}>"
 

@@ -104,3 +104,10 @@ def test_after_a_restart_the_handler_can_be_called_again():
 def test_a_wrong_call_says_what_is_wrong(call, message):
     with pytest.raises((TypeError, ValueError, RuntimeError), match=message):
         call(Context())
+
+
+def test_a_step_that_was_not_waited_for_is_no_condition():
+    approval = Context(signals={"approved": [False]}).signal("approved", bool)
+
+    with pytest.raises(TypeError, match="signal:approved> is not its result"):
+        bool(approval)
