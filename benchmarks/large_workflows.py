@@ -14,7 +14,6 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from benchmarks import program
@@ -25,7 +24,7 @@ from quorate import Client, Context, TaskCancelled, task
 from quorate.node.local.cluster import LocalCluster
 
 MODULE = "benchmarks.large_workflows"
-STEP_TIMER = (sys.executable, str(Path(__file__).parent / "task_cluster" / "step_timer.py"))
+STEP_TIMER = ("benchmarks.task_cluster.step_timer",)
 COUNTED = "counted-step"
 
 
