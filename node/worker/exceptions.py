@@ -117,7 +117,10 @@ def _parts(error: BaseException, frames: TracebackType | None, frames_max: int) 
         return list(told.format())
     except Exception:  # noqa: BLE001 - The exception's attributes may be broken too.
         message = f"{type(error).__name__}: {message_of(error)}\n"
+    try:
         return [*traceback.format_tb(frames, limit=-frames_max), message]
+    except Exception:  # noqa: BLE001 - Reading the source calls the loader of its module.
+        return [message]
 
 
 def _shortened(part: str) -> str:

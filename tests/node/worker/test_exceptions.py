@@ -183,3 +183,15 @@ def test_whatever_was_raised_a_node_accepts_its_description(error: BaseException
 
     assert EXCEPTION.check(described).values == described
     assert len(msgpack.packb(described)) <= EXCEPTION_BYTES_MAX
+
+
+def test_an_exception_is_described_if_its_source_cannot_be_read() -> None:
+    class Loader:
+        def get_source(self, name):
+            raise RuntimeError(name)
+
+    code = compile("1 / 0", "unreadable.py", "exec")
+    with pytest.raises(ZeroDivisionError) as raised:
+        exec(code, {"__name__": "unreadable", "__loader__": Loader()})  # noqa: S102
+
+    assert describe(raised.value)["traceback"].startswith("ZeroDivisionError: division by zero")
