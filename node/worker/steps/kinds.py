@@ -6,6 +6,7 @@ replay decides the same. This module does no I/O.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -50,25 +51,25 @@ class Part(Step[Any]):
     def __await__(self) -> Generator[Any, None, Any]:
         return self.workflow.wait(self)
 
+    @abstractmethod
     def look(self, replay: Replay, claims: Claims, /) -> int | None:
         """Update and return `position`. This reads no signal."""
-        raise NotImplementedError
 
+    @abstractmethod
     def settle(self, replay: Replay) -> None:
         """Take the outcome of a step that has ended, and is not settled."""
-        raise NotImplementedError
 
+    @abstractmethod
     def unended(self) -> Iterator[Single | Signal]:
         """The steps that this unended one waits for."""
-        raise NotImplementedError
 
+    @abstractmethod
     def singles(self) -> Iterator[Single]:
         """All steps of this one that the journal may have."""
-        raise NotImplementedError
 
+    @abstractmethod
     def until(self) -> Until:
         """What must end before this unended step needs the handler again."""
-        raise NotImplementedError
 
     def lose(self, replay: Replay) -> None:
         """Cancel the step, because another one has ended first."""

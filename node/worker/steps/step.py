@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from abc import abstractmethod
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -24,6 +25,7 @@ class Step(Coroutine[Any, Any, R_co]):
     name: str
     workflow: Workflow
 
+    @abstractmethod
     def result(self) -> R_co:
         """Wait for the step in a plain handler. An async handler awaits it instead.
 
@@ -31,10 +33,10 @@ class Step(Coroutine[Any, Any, R_co]):
             StepFailed: the step has failed or was cancelled.
             asyncio.CancelledError: the task is cancelled, or this run is over.
         """
-        raise NotImplementedError
 
+    @abstractmethod
     def __await__(self) -> Generator[Any, None, R_co]:
-        raise NotImplementedError
+        """Wait for the step in an async handler."""
 
     def __bool__(self) -> bool:
         # Otherwise `if context.signal("approved")` would go on without an approval.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import queue
+from abc import ABC, abstractmethod
 
 from quorate.node.worker.steps.branches import Owner
 from quorate.node.worker.steps.functions import FunctionRun, call_on
@@ -12,7 +13,7 @@ from quorate.node.worker.steps.kinds import Part
 from quorate.node.worker.steps.replay import Wait
 
 
-class Waiter(Wait):
+class Waiter(Wait, ABC):
     """The caller's wait. Functions get its context variables, and async ones run on *loop*."""
 
     def __init__(self, step: Part, owner: Owner, loop: asyncio.AbstractEventLoop) -> None:
@@ -21,9 +22,9 @@ class Waiter(Wait):
         self.loop = loop
         self.variables = contextvars.copy_context()
 
+    @abstractmethod
     def wake(self) -> None:
         """End the wait, from any thread."""
-        raise NotImplementedError
 
     def start(self, function: FunctionRun) -> None:
         """Start a function of this wait."""

@@ -22,7 +22,7 @@ from quorate.node.worker.retry import SECONDS_MAX
 from quorate.node.worker.steps import results
 from quorate.node.worker.steps.branches import Branches, Owner
 from quorate.node.worker.steps.functions import running_step
-from quorate.node.worker.steps.kinds import All, First, Group, Part, Signal, Single
+from quorate.node.worker.steps.kinds import All, First, Part, Signal, Single
 from quorate.node.worker.steps.replay import Replay
 from quorate.node.worker.steps.step import Step
 from quorate.node.worker.tasks import Handler, kept_with_size
@@ -181,7 +181,7 @@ class Workflow(ABC):
             step.request, step.request_bytes = _child_fields(step.name, submission)
         return step
 
-    def _group(self, kind: type[Group], steps: Iterable[Step[Any]]) -> Part:
+    def _group(self, kind: type[All | First], steps: Iterable[Step[Any]]) -> Part:
         members = []
         for each in steps:
             if not isinstance(each, Part) or each.workflow is not self:
