@@ -60,7 +60,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
     if run.output is None or run.output.lease_token != command.lease_token:
         state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
         run.output = Stream(command.lease_token)
-    if command.steps or task.spec.has_steps:
+    if command.steps or run.steps is not None:
         step_output.sources_of(state, run, run.output)
     appended = _append(
         state, run.output, command, OUTPUT_BYTES_MAX, quota.left_for_output(state), run

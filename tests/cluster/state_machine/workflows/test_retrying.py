@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import RetryDead
+from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
@@ -156,3 +157,15 @@ def test_a_retried_dead_letter_gives_its_key_to_its_dependency(driver):
     driver.worker()
 
     assert driver.work_off() == ["x", "a"]
+
+
+def test_a_retry_replaces_what_was_emitted_about_a_discarded_dependency(driver):
+    driver.give_up("x")
+    token = driver.start("a", depends_on=("x",), runs_anyway=True).token
+    driver.do(Emit("a", token, 0, (b"x has failed",)))
+    driver.add("a", saved("f"))
+    driver.fail("a", retry=False)
+
+    driver.do(Retry("a", from_step="dependency:x"))
+
+    assert driver.start("a").steps.emitted == 0
