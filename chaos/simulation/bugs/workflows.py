@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.new_task import LEFT_OUT_BITS
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records import sub_queues, worker_groups
+from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
@@ -27,6 +28,7 @@ from quorate.cluster.state_machine.tasks import (
     dependencies,
     leases,
     retries,
+    step_output,
     step_retries,
     steps,
     suspects,
@@ -324,3 +326,31 @@ def _expiries_unreported(original: Any, state: Any, task: Any, notify: Any) -> N
 @planted("deliveries-notify", "a delivery task notifies nobody", profile=PROFILE)
 def _deliveries_notify(stack: ExitStack) -> None:
     replace(stack, notifications, "_LEFT_OUT", lambda bits: bits | LEFT_OUT_BITS["notify"])
+
+
+# Output across replays.
+
+_skipped(step_output, "pass_on", "replays-lose-output", "a task with steps keeps its output")
+_skipped(step_output, "_remove", "steps-emit-twice", "a step that runs again replaces its values")
+_skipped(step_output, "restarted", "restarts-lose-output", "a restart keeps all values")
+_skipped(step_output, "retried", "retries-keep-output", "a retry replaces the later values")
+
+
+@planted("replays-emit-twice", "a replay skips the handler's own values", profile=PROFILE)
+def _replays_emit_twice(stack: ExitStack) -> None:
+    replace(stack, step_output, "emitted", constant(0))
+
+
+@_around(step_output, "_is_outdated", "saved-steps-lose-output", "a saved step keeps its values")
+def _saved_steps_lose_output(original: Any, source: Source, *given: Any) -> Any:
+    return source.step is not None or original(source, *given)
+
+
+@_around(Sources, "unchanged_since", "rewinds-too-short", "a reader discards all replaced values")
+def _rewinds_too_short(original: Any, sources: Sources, epoch: int) -> Any:
+    return original(sources, epoch) + 1
+
+
+@planted("sources-lost-in-snapshots", "snapshots have the step of each value", profile=PROFILE)
+def _sources_lost_in_snapshots(stack: ExitStack) -> None:
+    replace(stack, Sources, "of_plain", constant(None))

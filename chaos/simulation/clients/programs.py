@@ -35,6 +35,7 @@ class Program(NamedTuple):
     compensation: tuple[Wait, ...]  # Runs after a failed step or a cancellation.
     restarts: int
     is_deadly: bool  # Whether it kills its worker whenever it has added steps.
+    emits: bool  # Whether it has output, from its functions and between its waits.
 
 
 def program_of(payload: bytes) -> Program:
@@ -47,6 +48,7 @@ def program_of(payload: bytes) -> Program:
         tuple(_wait(roll, depth + 1) for _ in range(roll.choice((0, 1, 1, 2)))),
         restarts=roll.choice((0, 0, 0, 1, 2)),
         is_deadly=roll.random() < 0.08,
+        emits=roll.random() < 0.5,
     )
 
 

@@ -25,6 +25,7 @@ from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.output.commands import Appended, Emit
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     OPEN,
@@ -117,10 +118,13 @@ class _Run:
         self._copy = _Copy()
         self._read: Counter[str] = Counter()  # How many signals of each name it has read.
         self._is_cancelled = False  # Whether a wait has raised the cancellation.
+        self._sent = 0  # How many values of output it has sent.
+        self._to_skip = 0 if lease.steps is None else lease.steps.emitted
 
     async def replay(self) -> None:
         await self._load()
         for number, wait in enumerate(self._program.waits):
+            await self._emit(None)
             if not await self._wait(f"do{number}", wait):
                 await self._compensate()
         if self._copy.restarts < self._program.restarts:
@@ -130,6 +134,7 @@ class _Run:
         await self._end(lambda tag: Complete(*self._run, tag.encode().ljust(size)))
 
     async def _compensate(self) -> NoReturn:
+        await self._emit(None)
         for number, wait in enumerate(self._program.compensation):
             await self._wait(f"undo{number}", wait)
         await self._end(partial(Fail, *self._run, retry=False, is_cancelled=self._is_cancelled))
@@ -201,12 +206,27 @@ class _Run:
         key = f"{self._lease.task_id} {copy.restarts} {name} {copy.discarded.get(name, 0)}"
         calls.append(FunctionCall(*self._run, name, key))
         outcome = f"call {len(calls)}"
+        # Another branch of the handler may emit while the function runs.
+        await self._emit(*self._dice.choice(((name,), (name, name), (name, None, name))))
         await self._worker.rest(self._dice.choice(FUNCTION_SECONDS))
         if self._dice.random() >= FAILED:
             return NewStep(name, outcome.encode())
         if self._lease.attempt < self._lease.max_attempts:
             await self._end(partial(Fail, *self._run))
         return NewStep(name, error=outcome)
+
+    async def _emit(self, *steps: str | None) -> None:
+        """Send a value for each of the *steps*. None stands for the handler itself."""
+        names = list(steps)
+        if self._to_skip and None in names:
+            self._to_skip -= 1
+            names.remove(None)
+        if not (names and self._program.emits):
+            return
+        offset, self._sent = self._sent, self._sent + len(names)
+        values = tuple(b"%d/%d" % (self._lease.token, each) for each in range(offset, self._sent))
+        batch = Emit(*self._run, offset, values, steps=tuple(names) if any(names) else ())
+        await self._send(lambda _tag: batch)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
         depth, cursor = self._program.depth + 1, self._copy.cursor
@@ -262,5 +282,6 @@ class _Run:
         for repeats in range(2 if self._dice.random() < REPEATED else 1):
             if repeats:
                 await self._worker.rest(REPEAT_SECONDS)
-            if not isinstance((await self._worker.write_until_known(make)).value, Accepted):
+            reply = (await self._worker.write_until_known(make)).value
+            if not isinstance(reply, Accepted | Appended):
                 raise _RunEnded

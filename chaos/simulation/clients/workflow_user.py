@@ -19,6 +19,7 @@ from quorate.chaos.simulation.history import RequestKind
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import NewTask, Notify, TypeOptions, Unique, UniqueAmong
+from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
@@ -83,7 +84,8 @@ class WorkflowUser(Client):
             signal = Signal(task_id, self.dice.choice(SIGNALS), name.encode(), signal_id=name)
             self._signals.append(signal)
             await self._send(signal)
-            await self.read(GetSteps(task_id), kind=RequestKind.STALE)
+            kind = self.dice.choice((GetSteps, GetOutput))
+            await self.read(kind(task_id), kind=RequestKind.STALE)
 
     async def _cancel(self) -> None:
         # The children of steps that were just discarded may still be undoing their work.

@@ -2,6 +2,7 @@
 
 It keeps a simple copy of both from the commands and events of the log, and asks the state machine
 nothing. It assumes that output stays below its limit, and that the cluster's memory is not full.
+`workflows/output.py` checks which values a task with steps keeps.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, Append
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput, Logs, OutputPage
 from quorate.cluster.state_machine.records.streams import size_of
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
 
 
 @dataclass(slots=True)
 class _Task:
     token: int = 0  # Of its newest lease.
     has_ended: bool = False
+    has_steps: bool = False
     output: list[bytes | None] = field(default_factory=list)  # None is a value that is gone.
     logs: list[bytes] = field(default_factory=list)
 
@@ -62,6 +65,8 @@ class _Copy:
                 yield from self._append(command, reply)
             else:
                 self._refused.add(command.lease_token)
+        elif isinstance(command, AddSteps | Suspend | Restart) and isinstance(reply, Accepted):
+            self._tasks[command.task_id].has_steps = True
         elif isinstance(command, Complete | Fail) and isinstance(reply, Accepted):
             what = f"lease {command.lease_token} of {command.task_id} had a batch refused"
             if command.lease_token in self._refused and not reply.is_duplicate:
@@ -108,6 +113,8 @@ class _Copy:
 
 
 def _broken_by_page(task: _Task, query: GetOutput, page: OutputPage) -> Iterator[str]:
+    if task.has_steps:
+        return
     is_same_run = query.after.lease_token == task.token
     if page.is_restarted != (not is_same_run and query.after.count > 0):
         yield "a reader learns that a new run has replaced its values"

@@ -33,7 +33,7 @@ def test_workflows_survive_an_upgrade_and_the_leader():
 
     assert report.verdict is Verdict.HELD, report.violations
     kinds = {event.kind for event in simulation.evidence().events}
-    assert kinds >= {"step", "blocked", "restarted", "cancel_requested"}
+    assert kinds >= {"step", "blocked", "restarted", "cancel_requested", "output"}
 
 
 @pytest.mark.parametrize(
@@ -43,6 +43,7 @@ def test_workflows_survive_an_upgrade_and_the_leader():
         ("leases-without-steps", ["the checker 'saved steps'"]),
         ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
         ("every-step-wakes", ["a task is blocked until its wait is over"]),
+        ("replays-lose-output", ["a new run replaces exactly the values that it emits again"]),
     ],
 )
 def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):

@@ -12,11 +12,13 @@ from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
+from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.step_values import OPEN, StepView
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 _NO_RUN = Run()
+_READERS_MAX = 10
 
 
 class TaskCopy(NamedTuple):
@@ -34,6 +36,10 @@ class TaskCopy(NamedTuple):
     cancel_requested: bool
     is_picky: bool  # Whether it avoids some workers, after a lost worker or a failed start.
     steps: Mapping[str, StepView]
+    emitted: int | None  # As in `StepPage`, if the task has steps.
+    output: OutputPage  # From the beginning.
+    # For readers that have stopped at earlier moments: all that each had read, and its next page.
+    readers: Sequence[tuple[OutputPage, OutputPage]]
 
     def has_ended(self, step: str) -> bool:
         """Whether the task has this step, and the step has ended."""
@@ -116,7 +122,7 @@ class _Replay:
         ids += [tasks[each].extras.parent for each in ids if each in tasks]
         named = dict.fromkeys(filter(None, ids))
         before = {each: tasks.pop(each) for each in named if each in tasks}
-        after = {each: copy for each in named if (copy := self._copy(each))}
+        after = {each: copy for each in named if (copy := self._copy(each, before.get(each)))}
         tasks.update(after)
         times = machine.wall_time_ms, machine.wall_time_ms + machine.calendar_offset_ms
         is_settled = command is None and machine.state.units_left > 0
@@ -124,7 +130,7 @@ class _Replay:
             Change(machine.applied_index, *times, command, events, before, after, is_settled)
         )
 
-    def _copy(self, task_id: str) -> TaskCopy | None:
+    def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
         task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
         if task is None:
             return None
@@ -143,4 +149,21 @@ class _Replay:
             run.cancel_requested,
             run.is_suspect or bool(run.unstarted_by),
             {} if page is None else {step.name: step for step in page.steps},
+            None if page is None else page.emitted,
+            self._read(GetOutput(task_id)),
+            [] if old is None else self._readers(old),
         )
+
+    def _readers(self, old: TaskCopy) -> list[tuple[OutputPage, OutputPage]]:
+        """Let the readers of *old* go on, and one that has read all of its output."""
+        pages = [*(earlier for earlier, _ in old.readers), old.output]
+        distinct = list({page.next: page for page in pages if page.values}.values())
+        return [
+            (page, self._read(GetOutput(old.id, page.next, rewinds=number % 3 != 1)))
+            for number, page in enumerate(distinct[-_READERS_MAX:])
+        ]
+
+    def _read(self, query: GetOutput) -> OutputPage:
+        page = self._machine.answer(query)
+        assert page is not None, "only tasks that exist are copied"
+        return page

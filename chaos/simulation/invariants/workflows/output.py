@@ -1,0 +1,84 @@
+"""Checks the output of tasks across replays, retries and restarts, against a plain list of values.
+
+It assumes that output stays below its limit, and that workers send all values.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from quorate.chaos.simulation.clients.programs import WORKFLOW
+from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.chaos.simulation.invariants.workflows.changes import Change, TaskCopy
+from quorate.cluster.state_machine.output.commands import Emit
+
+
+@dataclass(slots=True)
+class _Value:
+    content: bytes
+    step: str | None  # None if the handler itself has emitted it.
+    follows: set[int]  # The positions of the steps that had ended.
+    is_outdated: bool = False  # Whether a retry has discarded one of those steps.
+    is_settled: bool = False  # Whether the task has restarted since.
+
+    def stays(self, task: TaskCopy) -> bool:
+        """Whether a new run of *task* keeps the value."""
+        is_valid = not self.is_outdated if self.step is None else self.step in task.steps
+        return task.spec.has_steps and (self.is_settled or is_valid)
+
+
+class OutputPromises:
+    """Follows the values that each workflow must have."""
+
+    def __init__(self) -> None:
+        self._values: defaultdict[str, list[_Value]] = defaultdict(list)
+        self._received: Counter[int] = Counter()  # By lease token.
+
+    def check(self, change: Change) -> Iterator[Finding]:
+        """Check one change."""
+        for task in change.after.values():
+            if task.spec.type == WORKFLOW:
+                self._follow(change, task)
+                yield from self._compare(task)
+
+    def _follow(self, change: Change, task: TaskCopy) -> None:
+        command, values = change.accepted, self._values[task.id]
+        kinds = {event.kind for event in change.events if event.task_id == task.id}
+        if isinstance(command, Emit) and command.task_id == task.id:
+            names = command.steps or (None,) * len(command.values)
+            known = self._received[command.lease_token] - command.offset
+            new = list(zip(command.values, names, strict=True))[known:]
+            values += [_Value(content, step, _positions(task)) for content, step in new]
+            self._received[command.lease_token] += len(new)
+        if "submitted" in kinds or (change.is_retried(task.id) and not task.spec.has_steps):
+            values.clear()
+        for value in values:
+            value.is_settled |= "restarted" in kinds
+            value.is_outdated |= not value.follows <= _positions(task)
+        if "leased" in kinds:
+            values[:] = [value for value in values if value.stays(task)]
+
+    def _compare(self, task: TaskCopy) -> Iterator[Finding]:
+        values, page = self._values[task.id], task.output
+        expected = tuple(value.content for value in values)
+        if page.values != expected:
+            what = f"{task.id} has {page.values} instead of {expected}"
+            yield "a new run replaces exactly the values that it emits again", what
+        steps = [value.step for value in values]
+        if ([source.step for source in page.sources] or [None] * len(values)) != steps:
+            yield "each value names its step", f"{task.id} has {page.sources} instead of {steps}"
+        own = sum(value.step is None and not value.is_settled for value in values)
+        if page.sources and task.emitted not in (None, own):
+            what = f"{task.id} skips {task.emitted} instead of {own}"
+            yield "a replay skips the handler's own values that are stored", what
+        for earlier, following in task.readers if task.lease_token else ():
+            kept = 0 if following.is_restarted else len(earlier.values) - following.rewound
+            if (*earlier.values[:kept], *following.values) != expected:
+                what = f"{task.id} answers {following} after {earlier}"
+                yield "a reader ends up with the values that count", what
+
+
+def _positions(task: TaskCopy) -> set[int]:
+    return {step.position for step in task.steps.values() if step.position is not None}
