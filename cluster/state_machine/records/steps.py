@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
@@ -18,6 +18,11 @@ from quorate.cluster.state_machine.step_values import (
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.tasks import Task
+
+# Aliases, because looking up an enum member is slow in Python 3.11.
+_COMPLETED: Final = StepStatus.COMPLETED
+_FAILED: Final = StepStatus.FAILED
+_CANCELLED: Final = StepStatus.CANCELLED
 
 
 class StepOutcome(NamedTuple):
@@ -96,19 +101,37 @@ def children_of(steps: Iterable[Step]) -> list[str]:
 class Wait:
     """What a blocked task waits for: all steps of one of several lists."""
 
-    __slots__ = ("lists", "memory", "missing")
+    __slots__ = ("_lists", "_missing", "_only", "memory")
 
     def __init__(self, lists: dict[str, tuple[int, ...]], missing: list[int], memory: int) -> None:
-        self.lists = lists  # For each step that has not ended, the lists that contain it.
-        self.missing = missing  # For each list, how many of its steps have not ended.
         self.memory = memory
+        self._store(lists, missing)
+
+    def _store(self, lists: dict[str, tuple[int, ...]], missing: list[int]) -> None:
+        # Most tasks wait for one step. Its name alone takes 250 bytes less than the two tables.
+        is_single = missing == [1]
+        self._only = next(iter(lists)) if is_single else ""
+        self._lists = None if is_single else lists
+        self._missing = None if is_single else missing
+
+    @property
+    def lists(self) -> dict[str, tuple[int, ...]]:
+        """For each step that has not ended, the lists that contain it."""
+        return {self._only: (0,)} if self._lists is None else self._lists
+
+    @property
+    def missing(self) -> list[int]:
+        """For each list, how many of its steps have not ended."""
+        return [1] if self._missing is None else self._missing
 
     def is_ended_by(self, name: str) -> bool:
         """Count the end of a step. Return whether it completes a list."""
-        for number in self.lists.pop(name, ()):
-            self.missing[number] -= 1
-            if not self.missing[number]:
+        lists, missing = self.lists, self.missing
+        for number in lists.pop(name, ()):
+            missing[number] -= 1
+            if not missing[number]:
                 return True
+        self._store(lists, missing)
         return False
 
 
@@ -171,16 +194,19 @@ class Steps:
             self.shared += sign
         if step.status is OPEN:
             self.open += sign
-        elif step.status is StepStatus.FAILED:
+        elif step.status is _FAILED:
             self.failed += sign
-        elif step.status is StepStatus.CANCELLED:
+        elif step.status is _CANCELLED:
             self.cancelled += sign
 
     def counts(self) -> tuple[tuple[StepStatus, int], ...]:
         """How many steps have each status."""
         completed = len(self.by_name) - self.open - self.failed - self.cancelled
-        return tuple(
-            zip(StepStatus, (self.open, completed, self.failed, self.cancelled), strict=True)
+        return (
+            (OPEN, self.open),
+            (_COMPLETED, completed),
+            (_FAILED, self.failed),
+            (_CANCELLED, self.cancelled),
         )
 
     def next_signal(self, name: str) -> str:

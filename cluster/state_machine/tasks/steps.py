@@ -106,7 +106,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
     stop_waiting(state, task)
     lists: dict[str, list[int]] = {}
     missing = [0] * len(until)
-    memory = sizes.WAIT_BYTES
+    memory = 0
     for number, names in enumerate(until):
         for name in names:
             step = own.by_name.get(name)
@@ -118,6 +118,7 @@ def block(state: State, task: Task, until: Sequence[Sequence[str]]) -> None:
         wake(state, task)
         return
     packed = {name: _FIRST_LIST if each == [0] else tuple(each) for name, each in lists.items()}
+    memory += sizes.SINGLE_WAIT_BYTES if missing == [1] else sizes.WAIT_BYTES
     own.wait = Wait(packed, missing, memory)
     grow(state, task, own, memory)
 
