@@ -27,11 +27,12 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
     own = run.steps or Steps(task.created.index - 1)
     if after is not None and after.epoch < own.epoch:
         after = None
-    following = StepCursor(own.epoch, 0) if after is None else after
+    following = after
     views: list[StepView] = []
-    if following.epoch == own.epoch:
-        following = StepCursor(own.epoch, _collect(state, own, following.change, limit, views))
-    return StepPage(
+    if following is None or following.epoch == own.epoch:
+        change = _collect(state, own, 0 if after is None else after.change, limit, views)
+        following = _new(StepCursor, (own.epoch, change))
+    values = (
         task.spec.queue,
         task.status,
         payloads.read(run.progress),
@@ -44,6 +45,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
         tuple(own.discarded.items()) if after is None and own.discarded else (),
         step_output.emitted(run),
     )
+    return _new(StepPage, values)
 
 
 def page_for(state: State, task: Task, own: Steps, worker_id: str | None, limit: int) -> StepPage:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refused
@@ -37,6 +37,8 @@ from quorate.cluster.state_machine.tasks import (
 from quorate.cluster.state_machine.tasks.commands import Accepted
 from quorate.cluster.state_machine.workflows import children, runs
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+
+_new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
 
 def _described(command: AddSteps) -> dict[str, Any]:
@@ -84,9 +86,10 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
             cancellation.abort(state, task, FAILED, error)
             return Accepted(task.id, task.status)
         _add(state, task, command, news, ancestors)
-    cancelled = _cancel(state, task, [new.name for new in command.steps if new.cancel])
+    names = [new.name for new in command.steps if new.cancel]
+    cancelled = _cancel(state, task, names) if names else 0
     outcomes.hear_owner(state, task, run)
-    return Accepted(task.id, task.status, not (news or cancelled))
+    return _new(Accepted, (task.id, task.status, not (news or cancelled)))
 
 
 def _unknown(own: Steps | None, given: tuple[NewStep, ...]) -> list[NewStep]:
@@ -160,7 +163,7 @@ def _add(
         elif step.kind is StepKind.SLEEP:
             steps.add_open(state, task, step)
         elif new.error is None:
-            outcome = StepOutcome(new.result, command.content_type)
+            outcome = _new(StepOutcome, (new.result, command.content_type, None, None))
             steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
         else:
             outcome = StepOutcome(None, None, new.error, new.exception)

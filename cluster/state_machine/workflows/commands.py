@@ -25,7 +25,8 @@ class NewStep(NamedTuple):
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> NewStep:
         """Build the step from unpacked *values*."""
-        return cls(*values)
+        # `tuple.__new__` is three times as fast, but does not check the number of values.
+        return tuple.__new__(cls, values) if len(values) == len(cls._fields) else cls(*values)
 
 
 @dataclass(frozen=True, slots=True)
