@@ -16,8 +16,6 @@ from quorate.node.worker.actions import Object
 from quorate.node.worker.steps.errors import StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
-# The cluster needs memory to remember what a worker keeps, so smaller journals are sent again.
-CACHED_BYTES_MIN = 4 << 10
 _STEP_BYTES = 400  # A step without its outcome.
 
 
@@ -96,7 +94,8 @@ class JournalCache:
 
     def keep(self, task_id: str, journal: Journal) -> bool:
         """Keep *journal*, which must not change any more. Returns False if that is not worth it."""
-        if journal.size < CACHED_BYTES_MIN:
+        # An open step is sent again when it ends, and the cluster needs memory for each reader.
+        if all(step.position is None for step in journal.steps.values()):
             return False
         with self._lock:
             self._remove(task_id)

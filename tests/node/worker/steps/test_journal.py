@@ -39,6 +39,14 @@ def test_a_full_cache_drops_the_oldest_journal():
     assert [cache.take(task_id, page("b", "a"))[1] for task_id in "xyz"] == [False, True, True]
 
 
-@pytest.mark.parametrize("size", [10, 20_000])
-def test_a_journal_that_is_small_or_does_not_fit_is_not_kept(size):
-    assert not JournalCache(bytes_max=12_000).keep("t", journal(size))
+@pytest.mark.parametrize(("size", "is_kept"), [(1, True), (20_000, False)])
+def test_a_journal_is_kept_if_it_fits(size, is_kept):
+    assert JournalCache(bytes_max=12_000).keep("t", journal(size)) == is_kept
+
+
+def test_a_journal_with_only_open_steps_is_not_kept():
+    sleeping, first = Journal(), page("a", None)
+    first["steps"][0] |= {"kind": "sleep", "status": "open", "position": None, "result": None}
+    sleeping.read(first)
+
+    assert not JournalCache().keep("t", sleeping)
