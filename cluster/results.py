@@ -28,7 +28,7 @@ class Committed(Generic[R]):
     term: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Answered(Generic[A]):
     """A query's answer, the log index of the state that was read, and the node's current term."""
 

@@ -11,10 +11,10 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import groupby
 from operator import attrgetter
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.events import EVENT_KINDS, Event
@@ -34,7 +34,8 @@ class Wakeup:
 
     def __init__(self, matches: Callable[[Event], bool]) -> None:
         self._matches = matches
-        self._woken = asyncio.Event()
+        self._is_woken = False
+        self._waiting: asyncio.Future[None] | None = None
         # Log index of the newest matching event. The woken caller must read a state that includes
         # it.
         self.index = 0
@@ -43,21 +44,29 @@ class Wakeup:
         """Wake the caller if it is waiting for an event like *event*."""
         if self._matches(event):
             self.index = event.index
-            self._woken.set()
+            self.wake()
 
     def wake(self) -> None:
         """Wake the caller unconditionally."""
-        self._woken.set()
+        self._is_woken = True
+        self._end_wait()
 
     async def wait(self, until: float) -> bool:
         """Wait for a wake-up until the event loop time *until*. Returns False on timeout."""
-        try:
-            async with asyncio.timeout_at(until):
-                await self._woken.wait()
-        except TimeoutError:
-            return False
-        self._woken.clear()
-        return True
+        if not self._is_woken:  # An `Event` inside `timeout_at` would cost much more.
+            loop = asyncio.get_running_loop()
+            self._waiting = loop.create_future()
+            timer = loop.call_at(until, self._end_wait)
+            try:
+                await self._waiting
+            finally:
+                timer.cancel()
+        was_woken, self._is_woken = self._is_woken, False
+        return was_woken
+
+    def _end_wait(self) -> None:
+        if self._waiting is not None and not self._waiting.done():
+            self._waiting.set_result(None)
 
 
 class Subscriber(Protocol):
@@ -68,6 +77,9 @@ class Subscriber(Protocol):
 
     def wake(self) -> None:
         """Read the state again, because events were missed or the node is stopping."""
+
+
+S = TypeVar("S", bound=Subscriber)
 
 
 class Notifier:
@@ -150,42 +162,31 @@ class Notifier:
         self._is_closed = True
         self.missed()
 
-    @contextmanager
-    def task_ending(self, task_id: str) -> Iterator[Wakeup]:
+    def task_ending(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for when the task ends or is removed."""
-        wakeup = Wakeup(_is_ending)
-        with self._subscribed(self._by_task, task_id, wakeup):
-            yield wakeup
+        return self._subscribed(self._by_task, task_id, Wakeup(_is_ending))
 
-    @contextmanager
-    def task_changing(self, task_id: str) -> Iterator[Wakeup]:
+    def task_changing(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for every event of the task."""
-        wakeup = Wakeup(lambda _event: True)
-        with self._subscribed(self._by_task, task_id, wakeup):
-            yield wakeup
+        return self._subscribed(self._by_task, task_id, Wakeup(lambda _event: True))
 
-    @contextmanager
-    def worker_leasing(self, worker_id: str) -> Iterator[Wakeup]:
+    def worker_leasing(self, worker_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for when the worker gets a lease or its session changes."""
-        wakeup = Wakeup(_is_leasing)
-        with self._subscribed(self._by_worker, worker_id, wakeup):
-            yield wakeup
+        return self._subscribed(self._by_worker, worker_id, Wakeup(_is_leasing))
 
-    @contextmanager
-    def subscribed(self, worker_id: str, subscriber: Subscriber) -> Iterator[None]:
+    def subscribed(self, worker_id: str, subscriber: S) -> AbstractContextManager[S]:
         """Send the events of the worker and of its tasks to *subscriber* until the context ends."""
-        with self._subscribed(self._by_worker, worker_id, subscriber):
-            yield
+        return self._subscribed(self._by_worker, worker_id, subscriber)
 
     @contextmanager
     def _subscribed(
-        self, subscribers: dict[str, list[Subscriber]], key: str, subscriber: Subscriber
-    ) -> Iterator[None]:
+        self, subscribers: dict[str, list[Subscriber]], key: str, subscriber: S
+    ) -> Iterator[S]:
         subscribers.setdefault(key, []).append(subscriber)
         if self._is_closed:
             subscriber.wake()
         try:
-            yield
+            yield subscriber
         finally:
             subscribers[key].remove(subscriber)
             if not subscribers[key]:
