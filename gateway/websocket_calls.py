@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from itertools import groupby
 
 from quorate.gateway.access.permits import current_caller
-from quorate.gateway.resources import submit_groups
+from quorate.gateway.resources import step_groups, submit_groups
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import bulk, problems
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server.calls import CONTENT_BYTES_MAX, FrameCall, answer
+from quorate.gateway.server.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
 from quorate.gateway.server.measurements import OTHER
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import attached
@@ -35,6 +35,11 @@ _TOO_MANY = Problem(
     "overloaded", f"this connection has {CALLS_MAX:,} calls in flight, which is the limit"
 )
 _TOO_MANY_PACKED = frames.packed(_TOO_MANY.body())  # Packed once, because it is sent often.
+# The calls that can run in groups: which of them fit into one, and what runs it.
+_GROUPED = {
+    "submit": (submit_groups.fits, submit_groups.submit),
+    "add_steps": (step_groups.fits, step_groups.save),
+}
 
 _log = logging.getLogger(__name__)
 
@@ -49,7 +54,7 @@ class CallsInFlight:
         self._loop = asyncio.get_running_loop()
         self._in_flight: dict[int, asyncio.Task[None]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()  # Cancelled, but not ended yet.
-        # The asyncio tasks that each handle a group of `submit` calls.
+        # The asyncio tasks that each handle a group of calls.
         self._groups: set[asyncio.Task[None]] = set()
         self.is_leaving = False  # If true, new calls are refused.
 
@@ -70,9 +75,9 @@ class CallsInFlight:
             Misframed: the message breaks the protocol.
         """
         if len(message) <= INLINE_BYTES_MAX:
-            for fits, calls in groupby(frames.read_calls(message), submit_groups.fits):
-                if fits and submit_groups.is_enabled(self._service):
-                    self._begin_group(calls)
+            for name, calls in groupby(frames.read_calls(message), _group_of):
+                if name and submit_groups.is_enabled(self._service):
+                    self._begin_group(name, calls)
                 else:
                     for called in calls:
                         self._begin(called)
@@ -118,25 +123,28 @@ class CallsInFlight:
             return False
         return True
 
-    def _start(self, called: Called, *, is_large: bool = False) -> None:
-        answering = self._answer(called, is_large=is_large)
+    def _start(
+        self, called: Called, handler: Handler | None = None, *, is_large: bool = False
+    ) -> None:
+        answering = self._answer(called, handler, is_large=is_large)
         self._in_flight[called.number] = asyncio.Task(answering, loop=self._loop, name="call")
 
-    def _begin_group(self, calls: Iterable[ClientFrame]) -> None:
-        """Start several `submit` calls in one asyncio task."""
+    def _begin_group(self, name: str, calls: Iterable[ClientFrame]) -> None:
+        """Start several calls of the operation *name* in one asyncio task."""
         admitted: list[Called] = []
-        task = asyncio.Task(self._answer_group(admitted), loop=self._loop, name="calls")
+        task = asyncio.Task(self._answer_group(name, admitted), loop=self._loop, name="calls")
         self._groups.add(task)
         for called in calls:
             if isinstance(called, Called) and self._admit(called.number):
                 admitted.append(called)
                 self._in_flight[called.number] = task
 
-    async def _answer_group(self, calls: list[Called]) -> None:
+    async def _answer_group(self, name: str, calls: list[Called]) -> None:
         service = self._service
         started = service.now()
-        outcomes = await submit_groups.submit(service, calls, CALLS["submit"].roles)
-        durations, seconds = service.measures.calls["submit"], service.now() - started
+        _fits, run = _GROUPED[name]
+        outcomes = await run(service, calls, CALLS[name].roles)
+        durations, seconds = service.measures.calls[name], service.now() - started
         task = asyncio.current_task(self._loop)
         self._groups.discard(task)
         for called in calls:
@@ -144,8 +152,8 @@ class CallsInFlight:
             if self._in_flight.get(number) is not task:
                 continue  # This call was cancelled.
             outcome = outcomes[number]
-            if outcome is None:
-                self._start(called)
+            if outcome is None or callable(outcome):
+                self._start(called, outcome)
                 continue
             del self._in_flight[number]
             durations.add(seconds)
@@ -162,8 +170,8 @@ class CallsInFlight:
             self._cancelled.add(task)
             task.add_done_callback(self._cancelled.discard)
 
-    async def _answer(self, called: Called, *, is_large: bool) -> None:
-        """Run a call's handler, and send its reply or problem."""
+    async def _answer(self, called: Called, handler: Handler | None, *, is_large: bool) -> None:
+        """Run *handler*, or else that of the call's route, and send its reply or problem."""
         service, outbox, number = self._service, self._outbox, called.number
         task = self._in_flight[number]
         started = service.now()
@@ -176,7 +184,7 @@ class CallsInFlight:
             if self._caller is not None:
                 self._caller.check_roles(route.roles)
             # This task has inherited the caller from the request that opened the connection.
-            reply = await answer(route.handler, call)
+            reply = await answer(handler or route.handler, call)
             if not outbox.is_writable:
                 await outbox.wait_writable()
             value = await written(reply.value, _MSGPACK)
@@ -205,6 +213,14 @@ class CallsInFlight:
         self._outbox.put(
             frames.packed_reply(number, problem.status, value, int(problem.headers.get(_INDEX, 0)))
         )
+
+
+def _group_of(frame: ClientFrame) -> str | None:
+    """The name of the call, if it can run in a group."""
+    if type(frame) is not Called or frame.name not in _GROUPED:
+        return None
+    fits, _run = _GROUPED[frame.name]
+    return frame.name if fits(frame) else None
 
 
 def _unknown(name: str) -> Problem:

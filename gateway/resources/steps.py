@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.step_values import (
     StepCursor,
     StepPage,
 )
-from quorate.cluster.state_machine.workflows.commands import Restart, Signal, Suspend
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
@@ -94,9 +94,15 @@ async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageR
     if command.tasks and (caller := renewed_caller()) is not None:
         caller.check_roles(SUBMIT)
     committed = await call.service.propose(command)
+    return await page_after_adding(command, committed.index, call)
+
+
+async def page_after_adding(command: AddSteps, index: int, call: Call) -> Reply[StepPageResponse]:
+    """The response to a *command* that was committed at *index*."""
+    task_id = command.task_id
     query = GetSteps(task_id, cast("StepCursor | None", command.cursor))
     with after_step("the steps were added"):
-        answered = await call.service.read_after(query, committed.index)
+        answered = await call.service.read_after(query, index)
     headers = read_headers(answered)
     return Reply(shown_page(known(answered.value, "task", task_id, headers)), 200, headers)
 

@@ -23,14 +23,15 @@ from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.calls import Handler
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.frames import Called, ClientFrame, packed_reply
+from quorate.gateway.wire.frames import Called, packed_reply
 
 # The outcome of one call: its encoded reply, or an error. None means that the call must be run
-# again on its own, outside the group.
-Outcome = bytes | Problem | None
+# again on its own, outside the group. A handler finishes the call there.
+Outcome = bytes | Problem | Handler | None
 
 _EXTRAS = {"prefer": MINIMAL}
 _MSGPACK = Format.MSGPACK
@@ -49,9 +50,9 @@ def is_enabled(service: Service) -> bool:
     return not is_limited and active() is None and service.rules >= SUBMIT_EACH_FROM
 
 
-def fits(frame: ClientFrame) -> bool:
-    """Whether *frame* is a `submit` call with no options other than `prefer: return=minimal`."""
-    return type(frame) is Called and frame.name == "submit" and frame.extras == _EXTRAS
+def fits(call: Called) -> bool:
+    """Whether this `submit` call has no options other than `prefer: return=minimal`."""
+    return call.extras == _EXTRAS
 
 
 async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
@@ -194,6 +194,32 @@ class Service:
         self.measures.commit_seconds.add(self.now() - started)
         return accepted(committed)
 
+    async def propose_each(self, commands: Iterable[Command[R]]) -> list[Committed[R] | Exception]:
+        """Commit *commands* side by side, and return the result or the error of each.
+
+        Unlike `propose`, it checks neither version nor token, signs nothing, and returns refusals.
+        """
+        started, seconds = self.now(), _seconds_allowed.get()
+        proposed: list[asyncio.Future[Committed[R]]] = []
+        for command in commands:
+            try:
+                proposed.append(self.replica.propose_nowait(command, timeout_seconds=seconds))
+            except QuorateError as error:
+                proposed.append(asyncio.Future())
+                proposed[-1].set_exception(error)
+        results: list[Committed[R] | Exception] = []
+        try:
+            for each in proposed:  # `gather` would schedule a callback for each one.
+                try:
+                    results.append(await each)
+                    self.measures.commit_seconds.add(self.now() - started)
+                except QuorateError as error:
+                    results.append(error.with_traceback(None))
+        finally:
+            for each in proposed[len(results) :]:
+                each.cancel()
+        return results
+
     async def note_change(self, change: str, node: str | None = None) -> None:
         """If the caller used a token, add an event that says who changed the cluster."""
         caller = current_caller()  # The change has been made, even if the token is revoked now.
@@ -226,6 +252,8 @@ class Service:
 
     def while_visible(self, query: Query[A], hidden: Problem) -> AbstractAsyncContextManager[None]:
         """Like `while_allowed`; also raise *hidden* if the record of *query* becomes hidden."""
+        if current_caller() is None:
+            return nullcontext()
 
         def check(caller: Caller) -> None:
             found = self.replica.machine.answer(query) if caller.is_limited else None

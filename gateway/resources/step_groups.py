@@ -1,0 +1,121 @@
+"""Saves the results of functions from the consecutive `add_steps` calls of one WebSocket message.
+
+The calls share an asyncio task and a batch of proposals. Each has its own command, and gets the
+reply that `steps.add_steps` would give.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, cast
+
+import msgspec
+
+from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.step_values import STEPS_FROM, StepCursor, StepPage
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.roles import Roles
+from quorate.gateway.resources.attempts import LEASE_TOKEN
+from quorate.gateway.resources.new_steps import KNOWN, NAME
+from quorate.gateway.resources.step_pages import cursor_of, shown_page
+from quorate.gateway.resources.steps import page_after_adding
+from quorate.gateway.resources.submit_groups import Outcome
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.field_types import Invalid
+from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import Format, pack
+from quorate.gateway.wire.frames import Called, packed_reply
+
+_MSGPACK = str(Format.MSGPACK)
+
+_log = logging.getLogger(__name__)
+
+
+class _Result(msgspec.Struct, forbid_unknown_fields=True):
+    name: str
+    result: Any
+
+
+class _Saving(msgspec.Struct, forbid_unknown_fields=True):
+    id: str
+    lease_token: int
+    steps: tuple[_Result]
+    cursor: str | None = None
+    continues: bool = False
+
+
+def fits(call: Called) -> bool:
+    """Whether this `add_steps` call has no options, and saves just one result."""
+    steps = call.members.get("steps")
+    if call.extras or type(steps) is not list or len(steps) != 1:
+        return False
+    return type(steps[0]) is dict and "result" in steps[0]
+
+
+async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
+    """Save the steps of *calls*, and return the outcome for each call number."""
+    outcomes: dict[int, Outcome] = dict.fromkeys([call.number for call in calls])
+    try:
+        if (caller := renewed_caller()) is not None:
+            caller.check_roles(roles)
+        if service.rules < STEPS_FROM or (caller is not None and caller.is_limited):
+            return outcomes
+        commands = {call.number: each for call in calls if (each := _command(call)) is not None}
+        results = await service.propose_each(commands.values())
+        for (number, command), result in zip(commands.items(), results, strict=True):
+            outcomes[number] = _outcome(service, number, command, result)
+    except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
+        failure = _problem(error)
+        return {number: outcome or failure for number, outcome in outcomes.items()}
+    return outcomes
+
+
+def _command(call: Called) -> AddSteps | None:
+    """None for an invalid call. No result is too large, because only small messages have groups."""
+    try:
+        saving = msgspec.convert(call.members, _Saving)
+        (step,) = saving.steps
+        return AddSteps(
+            TASK_ID.read(saving.id),
+            LEASE_TOKEN.check.read(saving.lease_token),
+            (NewStep(NAME.check.read(step.name), pack(step.result)),),
+            (),
+            _MSGPACK,
+            cursor_of(KNOWN.check.read(saving.cursor)),
+            saving.continues,
+        )
+    except (msgspec.ValidationError, Invalid, Problem):
+        return None
+
+
+def _outcome(
+    service: Service, number: int, command: AddSteps, result: Committed[Any] | Exception
+) -> Outcome:
+    if isinstance(result, Exception):
+        return _problem(result)
+    if isinstance(result.reply, Refused):
+        return problems.of_refusal(result.reply, write_headers(result))
+    machine = service.replica.machine
+    page = machine.answer(GetSteps(command.task_id, cast("StepCursor | None", command.cursor), 1))
+    if page is None or not _is_small(page, command.steps[0]):
+        return partial(page_after_adding, command, result.index)
+    return packed_reply(number, 200, pack(shown_page(page)), machine.applied_index)
+
+
+def _is_small(page: StepPage, new: NewStep) -> bool:
+    """Whether *page* only repeats the call. Others must wait for the loop and the send buffer."""
+    if page.more or page.progress or page.discarded or not page.steps:
+        return False
+    return page.steps[0].result == new.result and page.steps[0].content_type == _MSGPACK
+
+
+def _problem(error: Exception) -> Problem:
+    return problems.of_failure(error, "call 'add_steps'", _log).with_traceback(None)

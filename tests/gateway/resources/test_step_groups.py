@@ -1,0 +1,57 @@
+"""Steps that arrive in one WebSocket message get the replies that each would get alone."""
+
+import pytest
+
+from quorate.gateway.wire.frames import NEWEST_PROTOCOL
+from quorate.gateway.wire.ids import new_id
+from tests.gateway.resources.test_submit_groups import exchange
+from tests.gateway.runs import Run
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+SAVED = {"name": "a#1", "result": [1]}
+
+
+async def replies(http, run, changes):
+    """Send a call for each change of a valid body, as a group and then alone, and compare."""
+    body = {"id": run.id, "lease_token": run.token, "steps": [SAVED]}
+    calls = [["call", n, "add_steps", body | each] for n, each in enumerate(changes, 1)]
+    async with http.ws_connect("/connect", protocols=[NEWEST_PROTOCOL]) as socket:
+        grouped = await exchange(socket, calls)
+        alone = await exchange(socket, [[*each, {"prefer": "wait=5"}] for each in calls])
+    assert {n: each[:2] for n, each in grouped.items()} == {
+        n: each[:2] for n, each in alone.items()
+    }
+    return [grouped[number] for number in sorted(grouped)]
+
+
+async def test_each_call_of_a_group_is_accepted_or_refused_by_itself(http, queue):
+    run = await Run(http, queue).start()
+    cases = [
+        ({}, 200),
+        ({"lease_token": float(run.token)}, 200),
+        ({"lease_token": run.token + 1}, 409),
+        ({"id": new_id()}, 404),
+        ({"id": "x"}, 404),
+        ({"lease_token": -1}, 422),
+        ({"lease_token": True}, 422),
+        ({"cursor": "x"}, 422),
+        ({"continues": 1}, 422),
+        ({"other": 1}, 422),
+        ({"steps": [SAVED | {"name": "cancel"}]}, 422),
+        ({"steps": [SAVED | {"sleep": 1}]}, 422),
+    ]
+
+    found = await replies(http, run, [change for change, _ in cases])
+
+    assert [reply[0] for reply in found] == [status for _, status in cases]
+
+
+@pytest.mark.parametrize(("earlier", "names"), [("a#1", ["a#1"]), ("b#1", ["b#1", "a#1"])])
+async def test_the_reply_has_the_steps_that_other_requests_added(http, queue, earlier, names):
+    run = await Run(http, queue).start()
+    await run.add({"name": earlier, "result": "JSON"})
+
+    ((_, page, _),) = await replies(http, run, [{}])
+
+    assert [step["name"] for step in page["steps"]] == names
