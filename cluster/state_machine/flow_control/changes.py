@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.flow_control.commands import (
@@ -27,7 +27,6 @@ from quorate.cluster.state_machine.records.owners import (
     Owners,
     claim,
     described,
-    too_early,
 )
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
@@ -55,7 +54,7 @@ def set_queue(state: State, command: SetQueue) -> SettingsChanged | Refused:
     settings; as `owners.claim`.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
-        return _too_early(state)
+        return _limits_unavailable(state)
     queues = state.open_namespace(command.namespace).queues
     known = queues.by_name.get(command.queue)
     before = NO_SETTINGS if known is None else known.settings
@@ -106,9 +105,9 @@ def set_limit(state: State, command: SetLimit) -> SettingsChanged | Refused:
     limits; as `owners.claim`.
     """
     if state.machine_version < FLOW_CONTROL_FROM:
-        return _too_early(state)
+        return _limits_unavailable(state)
     if command.only_if_missing and state.machine_version < OWNERS_FROM:
-        return too_early(state.machine_version)
+        return too_early(state.machine_version, "an owner", OWNERS_FROM)
     key = (command.namespace, command.name)
     known = state.flow.by_key.get(key)
     if known is not None and command.only_if_missing:
@@ -266,7 +265,7 @@ def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
     sub_queue.refresh()
 
 
-def _too_early(state: State) -> Refused:
+def _limits_unavailable(state: State) -> Refused:
     return Refused(
         Refusal.UPGRADE_PENDING,
         f"the cluster uses version {state.machine_version} of its rules; limits need "

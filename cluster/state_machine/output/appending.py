@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any
 
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refused, too_early
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.output.commands import (
     LOGS_BYTES_MAX,
@@ -99,11 +99,7 @@ def keep_logs(state: State, command: KeepLogs) -> Appended | Refused:
 def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refused:
     """The task and its run, if an outcome with the command's token would be accepted."""
     if state.machine_version < OUTPUT_FROM:
-        return Refused(
-            Refusal.UPGRADE_PENDING,
-            f"the cluster uses version {state.machine_version} of its rules; "
-            f"output and logs need version {OUTPUT_FROM}",
-        )
+        return too_early(state.machine_version, "storing output or logs", OUTPUT_FROM)
     task = state.task(command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import ClassVar, NamedTuple
 
-from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.commands import Command, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes as flow_control
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue, unknown_limit
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.limit_registry import Limit
-from quorate.cluster.state_machine.records.owners import OWNERS_FROM, Owners, too_early
+from quorate.cluster.state_machine.records.owners import OWNERS_FROM, Owners
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -71,7 +71,7 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     Refused: UPGRADE_PENDING before state machine version 4; LIMIT_UNKNOWN; SCHEDULE_UNKNOWN.
     """
     if state.machine_version < OWNERS_FROM:
-        return too_early(state.machine_version)
+        return too_early(state.machine_version, "an owner", OWNERS_FROM)
     item = find(state, command.kind, command.namespace, command.name)
     if item is None:
         if command.kind is Kind.QUEUE:  # Any name is a queue.

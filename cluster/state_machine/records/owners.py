@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 
 OWNERS_FROM: Final = 4  # The first state machine version that records owners.
 OWNERS_MAX: Final = 100  # How many owners one item may have.
@@ -26,7 +26,7 @@ def claim(
     if not claimed:
         return current
     if version < OWNERS_FROM:
-        return too_early(version)
+        return too_early(version, "an owner", OWNERS_FROM)
     if is_change and current and not any(owner in current for owner in claimed):
         return Refused(
             Refusal.OWNED_BY_OTHERS,
@@ -38,14 +38,6 @@ def claim(
             Refusal.TOO_LARGE, f"{item} would have {len(owners)} owners, the limit is {OWNERS_MAX}"
         )
     return owners
-
-
-def too_early(version: int) -> Refused:
-    """The refusal of a command with owners under earlier rules."""
-    return Refused(
-        Refusal.UPGRADE_PENDING,
-        f"the cluster uses version {version} of its rules; owners need version {OWNERS_FROM}",
-    )
 
 
 def described(item: str, owners: Owners) -> str:

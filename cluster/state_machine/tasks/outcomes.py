@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.memory import quota
@@ -237,8 +237,7 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     Refused: LIMIT_UNUSED and LIMIT_UNKNOWN if the limit cannot be paused. The lease then goes on.
     """
     if state.machine_version < CHOSEN_RETRIES_FROM and command.chooses_retry:
-        detail = f"a chosen retry needs version {CHOSEN_RETRIES_FROM} of the cluster's rules"
-        return Refused(Refusal.UPGRADE_PENDING, detail)
+        return too_early(state.machine_version, "a chosen retry", CHOSEN_RETRIES_FROM)
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return too_large("error", command.task_id, len(command.error))
