@@ -145,3 +145,4 @@ class Lease(NamedTuple):
     key: str | None = None
     steps: StepPage | None = None
     depends_on: tuple[str, ...] = ()
+    parent: str | None = None

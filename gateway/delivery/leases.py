@@ -46,6 +46,7 @@ class LeasedTask(TypedDict):
     key: str | None
     steps: Annotated[StepPageResponse | None, "The first page of the task's steps, if it has any."]
     depends_on: list[Id] | None
+    parent: Id | None
 
 
 def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
@@ -75,6 +76,7 @@ def shown_lease(given: Lease) -> LeasedTask:
     shown["max_attempts"] = given.max_attempts
     shown["tenant"] = given.tenant
     shown["key"] = given.key
+    shown["parent"] = given.parent
     if given.traceparent:
         shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
         shown["waited"] = number(given.waited_ms)

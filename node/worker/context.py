@@ -158,6 +158,7 @@ class Context:
     deliveries: int = 1  # How often the task was leased. Unlike `attempt`, it counts every run.
     tenant: str | None = None
     key: str | None = None
+    parent: str | None = None  # The id of the workflow whose child this task is.
     # Increases with each lease, so your own storage can use it as a fencing token.
     lease_token: int = 0
     meta: Mapping[str, str] = field(default_factory=dict)

@@ -37,6 +37,7 @@ from quorate.node.worker.outcomes import (
     Failed,
     Outcome,
     Suspended,
+    UnreportableError,
     failure,
 )
 from quorate.node.worker.output import RunOutput
@@ -47,6 +48,7 @@ from quorate.node.worker.run_logs import log_with_traceback
 from quorate.node.worker.run_variables import restored
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink, WorkerSteps
+from quorate.node.worker.steps.results import of_function
 from quorate.node.worker.tasks import Handler, kept
 
 END_SECONDS = 3.0  # How long an async handler may clean up when its worker stops.
@@ -240,6 +242,8 @@ class HandlerRun:
             # A handler that knew of its stop may have returned a part of its result.
             is_partial = self.context.cancelled.was_noticed and type(result) is not Suspended
             outcome = STOPPED if is_partial else result
+            if self.context.parent is not None and isinstance(outcome, Completed):
+                outcome = self._for_parent(outcome)
         # Break the reference cycles, which would keep the task's data in memory.
         self.context.source = _ENDED
         if self._link is not None:
@@ -251,6 +255,14 @@ class HandlerRun:
             storing.add_done_callback(partial(self._on_stored, outcome))
         else:
             self._listener.on_outcome(self.context.lease_token, outcome)
+
+    def _for_parent(self, completed: Completed) -> Outcome:
+        """Fail a child whose result does not fit its annotation. No replay could get past it."""
+        try:
+            of_function(self._handler.function).read(completed.result)
+        except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
+            return self._failure(UnreportableError(error))
+        return completed
 
     def _failure(self, error: BaseException) -> Failed:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
@@ -350,6 +362,7 @@ def _context_of(
     context.deliveries = lease.get("deliveries") or context.attempt
     context.tenant = lease.get("tenant")
     context.key = lease.get("key")
+    context.parent = lease.get("parent")
     context.tracestate = lease.get("tracestate")
     context.waited_seconds = lease.get("waited")
     scheduled_for = lease.get("scheduled_for")

@@ -432,6 +432,7 @@ def _fields_of(context: Context) -> dict[str, Any]:
         "deliveries": context.deliveries,
         "tenant": context.tenant,
         "key": context.key,
+        "parent": context.parent,
         "lease_token": context.lease_token,
         "meta": dict(context.meta),
         "traceparent": context.traceparent,

@@ -246,6 +246,7 @@ def lease_of(task: Task, token: int, steps: StepPage | None) -> Lease:
         extras.key,
         steps,
         extras.depends_on,
+        extras.parent,
     )
     return _new(Lease, values)
 

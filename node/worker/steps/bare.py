@@ -95,6 +95,7 @@ class BareWorkflow(Workflow):
         context = Context(
             task_id=f"{parent.task_id}/{child.name}",
             type=handler.name,
+            parent=parent.task_id,
             tenant=task.get("tenant", parent.tenant),
             resources=parent.resources,
             signals=parent.signals,

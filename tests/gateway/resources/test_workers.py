@@ -163,6 +163,7 @@ async def test_a_lease_carries_all_that_a_run_needs(
             "key": None,
             "steps": None,
             "depends_on": None,
+            "parent": None,
             "scheduled_for": None,
         }
     ]

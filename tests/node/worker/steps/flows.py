@@ -71,3 +71,13 @@ def threads(context: Context) -> list:
 
     with ThreadPoolExecutor(2) as pool:
         return list(pool.map(branch, "ab"))
+
+
+@task("mistyped")
+def mistyped() -> int:
+    return "many"
+
+
+@task("mistyped_in_process", process=True)
+def mistyped_in_process() -> int:
+    return "many"

@@ -9,12 +9,13 @@ import pytest
 
 from quorate import (
     BlockingClient,
+    Context,
     GiveUp,
     StepFailed,
     Submission,
     task,
 )
-from tests.node.worker.steps.flows import double
+from tests.node.worker.steps.flows import double, mistyped, mistyped_in_process
 from tests.node.worker.steps.trail import started
 
 
@@ -149,3 +150,19 @@ def test_a_failed_child_that_is_caught_fails_no_test(quorate_cluster):
     quorate_cluster.run_until_idle()
 
     assert handle.status() == "completed"
+
+
+@pytest.mark.parametrize("child", [mistyped, mistyped_in_process])
+def test_a_result_of_the_wrong_type_fails_the_child_as_it_does_in_a_test(quorate_cluster, child):
+    @task("flow")
+    def flow(context):
+        try:
+            return context.step("child", child).result()
+        except StepFailed as failed:
+            return [failed.status, failed.error, failed.exception_type]
+
+    caught = started(quorate_cluster, flow, child).result(timeout=30)
+
+    assert caught == flow(Context())
+    assert "must be int" in caught[1]
+    assert child.submit().ended(timeout=30)["status"] == "completed"
