@@ -267,7 +267,7 @@ class HandlerRun:
     def _failure(self, error: BaseException) -> Failed:
         if isinstance(error, asyncio.CancelledError) and self.context.cancelled.reason:
             return STOPPED  # A handler on a thread has raised it.
-        failed = self._judge_start(failure(error))
+        failed = self._judge_start(failure(error, advises=self.context.parent is None))
         self.variables_for_logs().run(self._log, failed, error)
         return failed
 

@@ -209,7 +209,7 @@ def _run(
     except asyncio.CancelledError as error:
         return CANCELLED if context.cancelled.reason == "cancelled" else failure(error)
     except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-        return failure(error)
+        return failure(error, advises=context.parent is None)
 
 
 def _call(

@@ -21,7 +21,7 @@ from quorate.node.worker.exceptions import (
     repr_of,
 )
 from quorate.node.worker.retry import Retry
-from quorate.node.worker.steps.errors import is_saved
+from quorate.node.worker.steps.errors import advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
@@ -124,10 +124,11 @@ class UnreportableError(GiveUp):
         super().__init__(f"the result cannot be reported: {reason}")
 
 
-def failure(error: BaseException) -> Failed:
+def failure(error: BaseException, *, advises: bool = False) -> Failed:
     """Convert *error* to a failure such as `ValueError: message`.
 
-    GiveUp and ProcessFailedError are shown without their type.
+    GiveUp and ProcessFailedError are shown without their type. If it *advises*, the text also
+    says how to retry a workflow whose failure is saved.
     """
     if isinstance(error, Retry):
         return _chosen(error)
@@ -143,9 +144,10 @@ def failure(error: BaseException) -> Failed:
     is_own = isinstance(error, ProcessFailedError) and not isinstance(
         error.__cause__, RaisedInProcess
     )
+    is_final = isinstance(error, GiveUp) or is_saved(error)
     return Failed(
-        _bounded(text),
-        retry=not (isinstance(error, GiveUp) or is_saved(error)),
+        _bounded(text + advice_for(error) if advises and is_final else text),
+        retry=not is_final,
         interrupted=_is_interruption(error),
         exception=None if is_own else describe(error),
     )

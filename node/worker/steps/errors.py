@@ -7,9 +7,17 @@ from typing import Any
 
 from quorate.cluster.errors import QuorateError
 
+INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
+
 
 class SavedError(QuorateError):
     """Each replay would raise this again, so a task that does not catch it is not retried."""
+
+    _advice = ""
+
+    def advise(self, start: str) -> None:
+        """Note that only a retry from the step that *start* describes discards this error."""
+        self._advice = f". A plain retry would fail again: retry with `from` set to {start}"
 
 
 class StepFailed(SavedError):
@@ -53,3 +61,15 @@ def is_saved(error: BaseException) -> bool:
     if isinstance(error, BaseExceptionGroup):
         return all(map(is_saved, error.exceptions))
     return isinstance(error, SavedError)
+
+
+def advice_for(error: BaseException | None) -> str:
+    """What to append to the error of a task that has failed with *error*, or while handling it."""
+    seen = set()  # An exception may be its own cause.
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        if isinstance(error, SavedError):
+            return error._advice
+        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        error = next(iter(members), error.__cause__ or error.__context__)
+    return ""

@@ -10,11 +10,16 @@ from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from quorate.cluster.state_machine.step_values import signal_step
+from quorate.cluster.state_machine.step_values import SIGNAL_PREFIX, signal_step
 from quorate.gateway.wire.annotations import Misfit
 from quorate.node.worker.actions import Object
 from quorate.node.worker.context import NotStarted
-from quorate.node.worker.steps.errors import InvalidSignal, SignalTimeout, StepFailed
+from quorate.node.worker.steps.errors import (
+    INVALID_PREFIX,
+    InvalidSignal,
+    SignalTimeout,
+    StepFailed,
+)
 from quorate.node.worker.steps.results import ANYTHING, ResultType
 from quorate.node.worker.steps.step import Step
 
@@ -118,7 +123,7 @@ class Single(Part):
                 raise StepsChanged(self.name, f"has a saved result that {error}") from None
         else:
             self.error = saved.failure(self.name)
-            replay.has_shown_failure = True
+            replay.show_failure(self.error)
         self.is_settled = True
 
     def unended(self) -> Iterator[Single]:
@@ -135,7 +140,13 @@ class Single(Part):
 
 
 class Signal(Part):
-    """A wait for a signal. Once it has started, its name is that of the signal that it reads."""
+    """A wait for a signal. Once it has started, its name is that of the signal that it reads.
+
+    For a signal that does not fit, it saves a failed step. Once a retry has discarded that step,
+    the signal is skipped, unless it fits by then.
+    """
+
+    _skipped = 0
 
     def __init__(
         self, workflow: Workflow, signal: str, returns: ResultType, timeout: Single | None
@@ -151,13 +162,17 @@ class Signal(Part):
         if self.is_settled:
             return self.position
         claimed = claims.get(self.signal, 0) + 1
-        self.name = signal_step(self.signal, replay.read.get(self.signal, 0) + claimed)
+        number = replay.read.get(self.signal, 0) + claimed
+        self.name, self._skipped = signal_step(self.signal, number), 0
+        while replay.journal.discarded and self._is_skipped(replay):
+            self._skipped += 1
+            self.name = signal_step(self.signal, number + self._skipped)
         saved = replay.saved.get(self.name)
         arrived = None if saved is None else saved.position
         expired = None if self._timeout is None else self._timeout.look(replay, claims)
         self._is_late = expired is not None and (arrived is None or expired < arrived)
         if not self._is_late:
-            claims[self.signal] = claimed
+            claims[self.signal] = claimed + self._skipped
         self.position = expired if self._is_late else arrived
         return self.position
 
@@ -167,14 +182,37 @@ class Signal(Part):
             assert self._timeout is not None, "only a timeout makes a signal late"
             message = f"no signal {self.signal!r} arrived before step {self._timeout.name!r} ended"
             self.error = SignalTimeout(message)
+            self.error.advise(f"{self._timeout.name!r}, or to the first step that was undone")
             return
-        replay.read[self.signal] = replay.read.get(self.signal, 0) + 1
+        replay.read[self.signal] = replay.read.get(self.signal, 0) + 1 + self._skipped
         if self._timeout is not None:
             replay.cancel(self._timeout)
+        self._read(replay)
+
+    @property
+    def _rejection(self) -> str:
+        return INVALID_PREFIX + self.name.removeprefix(SIGNAL_PREFIX)
+
+    def _read(self, replay: Replay) -> None:
+        # A saved rejection holds even if the data fit now, because the handler has reacted to it.
+        if (rejected := replay.saved.get(self._rejection)) is not None:
+            self.error = InvalidSignal(rejected.failure(self._rejection).error or "")
+            replay.show_failure(self.error)
+            return
         try:
             self.value = self._returns.read(replay.saved[self.name].result())
         except Misfit as error:
             self.error = InvalidSignal(f"the data of the signal {self.signal!r} {error}")
+            replay.reject(Single(self.workflow, self._rejection, "function"), self.error)
+
+    def _is_skipped(self, replay: Replay) -> bool:
+        if self._rejection not in replay.journal.discarded or self._rejection in replay.saved:
+            return False
+        try:
+            self._returns.read(replay.saved[self.name].result())
+        except Misfit:
+            return True
+        return False
 
     def unended(self) -> Iterator[Single | Signal]:
         yield self

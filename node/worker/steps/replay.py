@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine.step_values import BATCH_STEPS_MAX, CANCEL
 from quorate.node.worker.actions import Object
+from quorate.node.worker.steps.errors import INVALID_PREFIX, SavedError
 from quorate.node.worker.steps.journal import Journal
 from quorate.node.worker.steps.kinds import Part, Single, StepsChanged, Until
 
@@ -54,6 +55,7 @@ class Replay:
         self.running: dict[Single, Wait] = {}  # The functions whose outcome matters.
         self.failure: BaseException | None = None  # It fails the attempt once nothing runs.
         self.has_shown_failure = False
+        self.unhandled: list[SavedError] = []  # The failures shown since the last new step.
         self.is_cancelling = CANCEL in self.saved  # Whether the handler has yet to learn of it.
         self.has_shown_cancel = False
         self.is_leaving = False  # Whether further steps are left to the next run.
@@ -144,6 +146,23 @@ class Replay:
                 self.to_run.append((step, wait))
             else:
                 self.unsaved[step.name] = Unsaved(step, step.request, step.request_bytes, wait)
+
+    # Failures.
+
+    def show_failure(self, error: SavedError) -> None:
+        """Note that the handler gets *error*, so its further steps may be a compensation."""
+        self.has_shown_failure = True
+        self.unhandled.append(error)
+
+    def reject(self, step: Single, error: SavedError) -> None:
+        """Save that a signal does not fit, as the failure of *step*."""
+        self.unsaved[step.name] = Unsaved(step, {"error": str(error)})
+        self.show_failure(error)
+
+    def keep_failures(self) -> None:
+        """Note that the handler adds a step, so a plain retry keeps the failures so far."""
+        while self.unhandled:
+            self.unhandled.pop().advise("the first step that must run again")
 
     # Functions.
 
@@ -265,6 +284,8 @@ class Replay:
             if batch and (size > BATCH_BYTES_MAX or len(batch) == BATCH_STEPS_MAX):
                 break
             batch.append(each)
+            if each.wait is None and each.step.name.startswith(INVALID_PREFIX):
+                break  # Only a later request counts as the reaction to a failure.
         for each in batch:
             del self.unsaved[each.step.name]
             if each.wait is not None and not each.wait.continues:

@@ -141,6 +141,8 @@ class Workflow(ABC):
         if running_step.get() is not None:
             self._check_caller(name)
         with self._lock:
+            if self.replay.unhandled and not prefix:
+                self.replay.keep_failures()
             try:
                 return self._branches.number(name, self._branches.current(), prefix)
             except GiveUp as mistake:

@@ -42,7 +42,10 @@ def test_only_the_final_failure_of_a_function_is_compensated(cluster, trail):
 
     settle(cluster)
 
-    assert handle.task()["error"] == "StepFailed: step 'charge#1' failed: declined"
+    assert handle.task()["error"] == (
+        "StepFailed: step 'charge#1' failed: declined. A plain retry would fail again:"
+        " retry with `from` set to the first step that must run again"
+    )
     assert noted(trail) == ["charge", "charge", "release:False"]
 
 

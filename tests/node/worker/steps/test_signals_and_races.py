@@ -9,6 +9,7 @@ import pytest
 
 from quorate import (
     BlockingClient,
+    GiveUp,
     task,
 )
 from tests.node.worker.steps.flows import double
@@ -104,6 +105,7 @@ def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluste
     handle = started(quorate_cluster, flow)
     quorate_cluster.advance(11)
     assert (handle.status(), handle.task()["attempts"]) == ("failed", 1)
+    assert "`from` set to 'timeout:approved#1'" in handle.task()["error"]
 
     handle.retry(from_step="timeout:approved#1")
     handle.signal("approved", True)
@@ -166,3 +168,46 @@ def test_each_child_can_have_its_own_deadline(quorate_cluster):
 
     assert handle.result(timeout=30) == ["limit#1", "c#2"]
     assert [each.status for each in quorate_cluster.submitted(double)] == ["cancelled", "completed"]
+
+
+@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.parametrize("timeout", [None, 600])
+def test_a_retry_skips_a_signal_that_does_not_fit(quorate_cluster, timeout, replay):
+    @task("flow")
+    async def flow(context):
+        return [await context.signal("n", int, timeout=timeout) for _ in range(2)]
+
+    handle = started(quorate_cluster, flow, replay=replay)
+    for wrong in ("one", "two"):
+        handle.signal("n", wrong)
+        assert handle.ended(timeout=30)["error"].endswith(f"must be int, not {wrong!r}")
+        handle.retry()
+        settle(quorate_cluster)
+    handle.signal("n", 1)
+    handle.signal("n", 2)
+
+    assert handle.result(timeout=30) == [1, 2]
+
+
+def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quorate_cluster):
+    hints = [int]
+
+    @task("flow")
+    async def flow(context):
+        await context.step("reserve", int)
+        try:
+            return await context.signal("n", hints[-1])
+        except ValueError as error:
+            await context.step("release", double, 1)
+            raise GiveUp("released") from error
+
+    handle = started(quorate_cluster, flow, double)
+    handle.signal("n", "one")
+    settle(quorate_cluster)
+    hints.append(str)
+
+    handle.retry()
+    assert handle.ended(timeout=30)["error"].startswith("released. A plain retry would fail")
+    handle.retry(from_step="reserve#1")
+
+    assert handle.result(timeout=30) == "one"
