@@ -11,7 +11,7 @@ import importlib
 import logging
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import InitVar, dataclass, field
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
@@ -142,6 +142,19 @@ class Cancellation:
         return self.is_set()
 
 
+class _Dependencies:
+    """A step for each task in `depends_on`, in that order.
+
+    A test passes their results, or an exception for a failed one: `Context(dependencies=[3, 4])`.
+    """
+
+    def __get__(self, context: Context | None, _owner: object = None) -> Sequence[Step[Any]]:
+        return () if context is None else context._open_workflow().dependencies
+
+    def __set__(self, context: Context, results: Sequence[Any]) -> None:
+        context.workflow = _bare_workflow(context, results)
+
+
 @dataclass(slots=True, kw_only=True)
 class Context:
     """The task that a handler is running. To test a handler, create a `Context` without arguments.
@@ -177,6 +190,14 @@ class Context:
     signals: Mapping[str, Sequence[Any]] = field(default_factory=dict, repr=False)
     source: WorkflowSource | None = field(default=None, repr=False, compare=False)
     workflow: Workflow | None = field(default=None, repr=False, compare=False)
+    if TYPE_CHECKING:
+        dependencies: _Dependencies = field(default=_Dependencies())
+    else:  # The slot of a field would replace the descriptor.
+        dependencies: InitVar[Sequence[Any]] = _Dependencies()
+
+        def __post_init__(self, dependencies: Sequence[Any]) -> None:
+            if dependencies and self.source is None and self.workflow is None:
+                self.dependencies = dependencies
 
     @property
     def is_cancelled(self) -> bool:
@@ -309,11 +330,6 @@ class Context:
         self._open_workflow().restart(checkpoint)
 
     @property
-    def dependencies(self) -> Sequence[Step[Any]]:
-        """A step for each task in `depends_on`, in that order."""
-        return self._open_workflow().dependencies
-
-    @property
     def step_key(self) -> str:
         """Inside a step's function: an idempotency key that is equal for each run of that step."""
         return self._open_workflow().step_key()
@@ -322,7 +338,13 @@ class Context:
         with _WORKFLOW_LOCK:
             if self.workflow is None and self.source is not None:
                 self.workflow = self.source.open_workflow(self)
-            elif self.workflow is None:  # Only tests need this module, which builds on this one.
-                bare = importlib.import_module("quorate.node.worker.steps.bare")
-                self.workflow = bare.BareWorkflow(self)
+            elif self.workflow is None:
+                self.workflow = _bare_workflow(self, ())
             return self.workflow
+
+
+def _bare_workflow(context: Context, dependencies: Sequence[Any]) -> Workflow:
+    # Only tests need this module, which builds on this one.
+    bare = importlib.import_module("quorate.node.worker.steps.bare")
+    workflow: Workflow = bare.BareWorkflow(context, dependencies)
+    return workflow

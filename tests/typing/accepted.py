@@ -149,3 +149,7 @@ async def using_steps(context: Context, order: Order) -> None:
     winner = await context.first(context.signal("a", int), context.sleep("b", 1))
     assert_type(winner, Step[int | None])
     context.restart(1)
+
+
+def dependencies_in_a_test() -> None:
+    assert_type(Context(dependencies=[3, OSError()]).dependencies[0].name, str)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import math
-from collections.abc import Awaitable, Generator, Iterator
+from collections.abc import Awaitable, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, NoReturn
@@ -24,8 +24,16 @@ from quorate.node.worker.tasks import Handler, kept
 class BareWorkflow(Workflow):
     """Calls functions and children once. In a race, signals win, and sleeps come last."""
 
-    def __init__(self, context: Context) -> None:
-        super().__init__(context, Replay(Journal()), None)
+    def __init__(self, context: Context, results: Sequence[Any]) -> None:
+        """*results* has the result or the exception of each dependency."""
+        if not isinstance(results, list | tuple):
+            raise TypeError(f"dependencies must be a list of results, not {results!r}")
+        ids = [str(number + 1) for number in range(len(results))]
+        super().__init__(context, Replay(Journal()), None, ids)
+        self._results = results
+        for step, result in zip(self.dependencies, results, strict=True):
+            ended = result if isinstance(result, Exception) else Completed(kept(result))
+            self._save(step.name, "task", ended)
         for name, values in context.signals.items():
             if not isinstance(values, list | tuple):
                 raise TypeError(f"signals[{name!r}] must be a list of data, not {values!r}")
@@ -57,7 +65,7 @@ class BareWorkflow(Workflow):
         context.signals = {
             name: each[read.get(name, 0) :] for name, each in context.signals.items()
         }
-        context.workflow = BareWorkflow(context)
+        context.workflow = BareWorkflow(context, self._results)
         context.workflow.replay.journal.restarts = self.replay.journal.restarts + 1
         raise asyncio.CancelledError
 

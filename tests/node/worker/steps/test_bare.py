@@ -111,3 +111,15 @@ def test_a_step_that_was_not_waited_for_is_no_condition():
 
     with pytest.raises(TypeError, match="signal:approved> is not its result"):
         bool(approval)
+
+
+async def test_dependencies_have_the_given_outcomes_also_after_a_restart():
+    context = Context(dependencies=[(1, 2), OSError("offline")])
+    with pytest.raises(asyncio.CancelledError):
+        context.restart()
+
+    completed, failed = context.dependencies
+
+    assert await completed == [1, 2]
+    with pytest.raises(StepFailed, match="OSError: offline"):
+        await failed
