@@ -110,7 +110,8 @@ def _allowed_notify(replica: Replica, caller: Caller, notify: Notify) -> Notify:
         return notify
     spec = TaskSpec(notify.type, "", left_out=QUEUE_LEFT_OUT)
     queue = replica.machine.state.type_options.queue_of(spec)
-    caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`")
+    advice = _without_queue(spec) if queue == spec.queue else ""
+    caller.check_hidden(queue, f"the queue of the type {notify.type} in `notify`{advice}")
     return notify._replace(queue=queue)
 
 
@@ -118,10 +119,18 @@ def _allowed_queue(replica: Replica, caller: Caller, spec: TaskSpec) -> str:
     """Return the queue of a new task, or refuse it."""
     queue = replica.machine.state.type_options.queue_of(spec)
     if queue == spec.queue:
-        caller.check_queue(queue)
+        is_named = not spec.left_out & QUEUE_LEFT_OUT
+        caller.check_queue(queue, advice="" if is_named else _without_queue(spec))
     else:
         caller.check_hidden(queue, f"the queue of the type {spec.type}")
     return queue
+
+
+def _without_queue(spec: TaskSpec) -> str:
+    return (
+        f". The cluster knows no other queue than {spec.queue} for the type {spec.type}: if its"
+        " handler declares one, run `quorate apply` with a token for all queues"
+    )
 
 
 async def _check(replica: Replica, caller: Caller, item: ScopeItem) -> None:

@@ -55,10 +55,21 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     own, name = steps_of(task), command.from_step
     start = None if own is None or name is None else own.by_name.get(name)
     if name is not None and start is None:
-        return Refused(Refusal.STEP_UNKNOWN, f"from: task {task.id} has no step {name!r}")
+        detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
+        return Refused(Refusal.STEP_UNKNOWN, detail)
 
     begin_anew(state, task, start)
     return Accepted(task.id, task.status)
+
+
+def _suggestion(task: Task, name: str) -> str:
+    """Name the step that was probably meant, or else the first steps."""
+    own, first = steps_of(task), name.partition("#")[0] + "#1"
+    if own is None or not own.by_name:
+        return ", and no other steps"
+    if first in own.by_name:
+        return f"; give the name with the number of its use, such as {first!r}"
+    return f"; its first steps are {', '.join([repr(each) for each in list(own.by_name)[:5]])}"
 
 
 def is_retryable(task: Task) -> bool:

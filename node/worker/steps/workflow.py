@@ -71,9 +71,12 @@ class Workflow(ABC):
             step = Single(self, self._number(name), "function", results.of_function(work))
         else:
             self._number(name)  # A missing name is the likelier mistake.
+            advice = "pass the function and its arguments, without calling it"
+            if isinstance(work, str):
+                advice += f". For a child of this type, pass Submission({shown(work)}, data)"
             raise TypeError(
                 f"step {name!r} needs a function, a @task handler or a Submission, not"
-                f" {shown(work)}: pass the function and its arguments, without calling it"
+                f" {shown(work)}: {advice}"
             )
         step.call = (work, args, kwargs)
         self._unwaited[step] = None
@@ -169,6 +172,11 @@ class Workflow(ABC):
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
     ) -> Single:
+        if Context in map(type, (*args, *kwargs.values())):
+            raise TypeError(
+                f"step {name!r} is a child task, which gets a context of its own: remove the"
+                " context from its arguments"
+            )
         if isinstance(work, Handler):
             returns = results.of_function(work.function)
         elif not isinstance(work, Submission):

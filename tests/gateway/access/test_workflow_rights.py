@@ -117,3 +117,10 @@ async def test_a_worker_needs_submit_to_set_the_notify_of_a_type(session, http, 
         seen.append((worker.get("ignored_options"), task["priority"], task["notify"]))
 
     assert seen == [([queue], 7, None), (None, 7, notify), (None, 7, notify)]
+
+
+async def test_the_refusal_of_a_type_that_has_no_queue_yet_recommends_apply(session, queue):
+    for fields in ({"type": queue}, {"type": "t", "queue": queue, "notify": {"type": queue}}):
+        status, problem = await call(session("submit", queue), "POST", "/tasks", data=1, **fields)
+
+        assert (status, "run `quorate apply`" in problem["detail"]) == (403, True)

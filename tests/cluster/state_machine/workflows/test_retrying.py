@@ -169,3 +169,17 @@ def test_a_retry_replaces_what_was_emitted_about_a_discarded_dependency(driver):
     driver.do(Retry("a", from_step="dependency:x"))
 
     assert driver.start("a").steps.emitted == 0
+
+
+@pytest.mark.parametrize(
+    ("names", "advice"),
+    [
+        (["f#1", "reserve#1"], "such as 'reserve#1'"),
+        (["f#1", "g#1"], "its first steps are 'f#1', 'g#1'"),
+        ([], "no other steps"),
+    ],
+)
+def test_a_retry_from_an_unknown_step_says_which_steps_exist(driver, names, advice):
+    fail_after(driver, *map(saved, names))
+
+    assert driver.do(Retry("a", from_step="reserve")).detail.endswith(advice)
