@@ -2,13 +2,10 @@
 
 import base64
 import json
-import os
 import re
 import runpy
 import ssl
-import threading
 from datetime import datetime, timedelta
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -18,37 +15,15 @@ from standardwebhooks import Webhook, WebhookVerificationError
 from quorate import Context, webhook
 from quorate.node.worker import webhooks
 from quorate.node.worker.webhooks import DeliveryFailed
+from tests.node.worker.webhook_receiver import receiving
 
 OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
 
 
-class Answer(BaseHTTPRequestHandler):
-    """Gives the server's next answer: a status, or raw bytes. It repeats the path where it can."""
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["content-length"]))
-        self.server.requests.append((body, dict(self.headers)))
-        answer = self.server.answers.pop(0) if self.server.answers else 204
-        if answer == "never":
-            self.rfile.read()
-        elif isinstance(answer, bytes):
-            self.wfile.write(answer)
-        else:
-            self.send_response_only(answer, self.path)
-            self.send_header("location", self.path)
-            self.end_headers()
-
-
 @pytest.fixture
 def receiver(monkeypatch):
-    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
-        monkeypatch.delenv(name)
-    with HTTPServer(("127.0.0.1", 0), Answer) as server:
-        server.requests, server.answers = [], []
-        server.url = f"http://ann:hidden@127.0.0.1:{server.server_port}/hidden?key=hidden"
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+    with receiving(monkeypatch) as server:
         yield server
-        server.shutdown()
 
 
 @pytest.fixture

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorate import Client
+from quorate import Client, Worker, WorkerSettings, webhook
 from tests.node.worker.steps import exposed_flows as flows
 from tests.node.worker.steps.trail import noted
+from tests.node.worker.webhook_receiver import receiving
 from tests.test_deadly_tasks import supervised
 from tests.waiting import until
 
@@ -100,7 +101,7 @@ async def test_only_the_workflow_that_kills_its_workers_fails(start, trail):
     assert (ended, error, noted(trail).count("before")) == ({"completed": 199}, LOST, 199)
 
 
-async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, trail):
+async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, trail, monkeypatch):
     cluster = await start(nodes=3, lease_seconds=15)
     async with Client(cluster.urls) as client, asyncio.timeout(120):
         leader = await cluster.wait_ready()
@@ -113,7 +114,17 @@ async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, t
             leader = await cluster.wait_ready()
         await handle.result()
 
-        assert len([each async for each in client.tasks(type="hook")]) == 1
+        (delivery,) = [each["id"] async for each in client.tasks(type="hook")]
+        with receiving(monkeypatch) as receiver:
+            receiver.answers.append(503)
+            hook = webhook("hook", url=receiver.url, secrets=["whsec_" + "a" * 32])
+            worker = Worker([hook], WorkerSettings(urls=cluster.urls))
+            async with asyncio.TaskGroup() as group:
+                group.create_task(worker.run())
+                await client.handle(delivery).result()
+                worker.stop()
+
+    assert [headers["webhook-id"] for _, headers in receiver.requests] == [delivery] * 2
     assert noted(trail) == [str(number) for number in range(500)]
 
 
