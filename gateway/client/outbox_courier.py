@@ -7,6 +7,7 @@ courier that hangs or dies holds up nobody. `relays.py` decides when a courier w
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 ROWS_MAX = 250  # In one statement of the database.
 REQUEST_CHARACTERS = 1 << 20  # A request ends with the row that reaches this size.
 PATIENCE_SECONDS = 2.0  # Short, because the rows are safe and are tried again.
+OLDER_ROWS_MAX = 1_000  # How many rows are submitted in search of a dependency with a chosen id.
+_DELAYS_MAX = 100_000  # For how many rows a courier remembers the kind of their last error.
 
 # These refusals say that the row itself is wrong. All others may pass: 401 and 403 concern the
 # token of this process, which may be in the middle of a rotation, or lack a role that others have.
@@ -46,6 +49,8 @@ class Courier:
         self._client = client
         # Rows that only need to be deleted. If that fails, they are not submitted again.
         self._delivered: set[str] = set()
+        self._delays: dict[str, QuorateError] = {}  # Why rows wait, until that is stored.
+        self._stored_delays: dict[str, str] = {}  # The kind of error that each row has.
 
     def deliver(self, ids: Sequence[str]) -> RequestRefused | None:
         """Submit those of the rows that wait. Returns why some have to wait longer, if they do.
@@ -62,7 +67,38 @@ class Courier:
             sending = self._send(sorted(rows))  # Dependencies are older than their dependants.
             delay = delay or sending.delay
             for task, error in sorted(sending.early, key=lambda early: early[0].row.id):
-                delay = self._send_dependant(task, error) or delay
+                own = self._send_dependant(task, error)
+                delay = delay or own
+        return delay
+
+    def deliver_with_dependencies(self, row_id: str) -> RequestRefused | None:
+        """Like `deliver`, for one row and the rows that it needs."""
+        delay = self.deliver([row_id])
+        if _is_early(delay):
+            delay = self._deliver_graph(self._graph_of(row_id))
+        if _is_early(delay):  # A task with an id of the application's choice may be in any row.
+            oldest = self._store.waiting(after="", limit=OLDER_ROWS_MAX)
+            self._deliver_graph([each for each in oldest if each < row_id])
+            delay = self._deliver_graph(self._graph_of(row_id))
+        return delay
+
+    def _graph_of(self, row_id: str) -> list[str]:
+        """The id of a row, and those of its direct and indirect dependencies, oldest first."""
+        found, new = {row_id}, [row_id]
+        while new:
+            rows = [row for batch in batches(new) for row in self._store.read(batch)]
+            new = list({each for row in rows for each in _dependencies_of(row)} - found)
+            found.update(new)
+        return sorted(found)
+
+    def _deliver_graph(self, ids: list[str]) -> RequestRefused | None:
+        """Repeat `deliver` while that helps. Rows of different traces may overtake each other."""
+        while (delay := self.deliver(ids)) is not None:
+            untaken = [each for each in ids if each not in self._delivered]
+            left = sorted(row.id for batch in batches(untaken) for row in self._store.read(batch))
+            if len(left) == len(ids):
+                break
+            ids = left
         return delay
 
     def _send(self, rows: Sequence[Row]) -> _Sending:
@@ -71,6 +107,7 @@ class Courier:
         self._delivered.update(sending.delivered)
         for row_id, reason in sending.refused.items():
             self._refuse(row_id, reason)
+        self._delays.update(sending.delays)
         if sending.failure is not None:
             raise sending.failure
         return sending
@@ -83,6 +120,7 @@ class Courier:
         """
         older = [each for each in self._store.waiting(after="", limit=1) if each < task.row.id]
         if older or any(map(self._store.read, batches(task.body["depends_on"]))):
+            self._delays[task.row.id] = error
             return error
         sending = self._send([task.row])
         for _, refusal in sending.early:
@@ -93,9 +131,25 @@ class Courier:
         log.error("the row %s of the outbox was refused, and is kept: %s", row_id, reason)
         self._store.refuse(row_id, reason)
 
-    def has_delivered(self, row_id: str) -> bool:
-        """Whether this courier has submitted the row, and has not deleted it yet."""
-        return row_id in self._delivered
+    @property
+    def has_delivered(self) -> bool:
+        """Whether this courier has submitted rows that it has not deleted yet."""
+        return bool(self._delivered)
+
+    def store_delays(self) -> None:
+        """Store why rows wait. A row is written again only for another kind of error."""
+        delays, self._delays = self._delays.copy(), {}
+        if len(self._stored_delays) > _DELAYS_MAX:
+            self._stored_delays.clear()
+        news: dict[tuple[str, str], list[str]] = {}
+        for row_id, error in delays.items():
+            kind = error.code if isinstance(error, RequestRefused) else type(error).__name__
+            if self._stored_delays.get(row_id) != kind:
+                news.setdefault((kind, _reason(error)), []).append(row_id)
+        for (kind, reason), ids in news.items():
+            for batch in batches(sorted(ids)):
+                self._store.explain(batch, f"{kind}: {reason}")
+                self._stored_delays.update(dict.fromkeys(batch, kind))
 
     def delete_delivered(self) -> None:
         """Delete the rows whose tasks the cluster has stored."""
@@ -129,8 +183,9 @@ class _Sending:
         self.early: list[tuple[_Task, RequestRefused]] = []  # A dependency of each is unknown.
         self.delay: RequestRefused | None = None  # Why some rows have to wait.
         self.failure: QuorateError | None = None  # Why all further rows have to wait.
+        self.delays: dict[str, QuorateError] = {}  # One of these two for each such row.
         self._client = client
-        self._closed_queues: set[tuple[str, str]] = set()
+        self._closed_queues: dict[tuple[str, str], RequestRefused] = {}
 
     async def send(self, rows: Iterable[Row]) -> None:
         """Submit the rows. A request has one trace context, so each trace has its own."""
@@ -154,19 +209,26 @@ class _Sending:
 
     async def _submit(self, tasks: list[_Task], headers: dict[str, str]) -> None:
         """Submit the tasks together. If that is refused, find the cause by halving them."""
-        tasks = [task for task in tasks if task.queue not in self._closed_queues]
-        if not tasks or self.failure is not None:
+        tasks = self._without_delayed(tasks)
+        if not tasks:
             return
         error = await self._refusal_of(tasks, headers)
         if error is None:
             self.delivered += (task.row.id for task in tasks)
         elif isinstance(error, QuorateError) and _is_of_cluster(error):
             self.failure = error
+            self.delays.update((task.row.id, error) for task in tasks)
         elif len(tasks) > 1:
             await self._submit(tasks[: len(tasks) // 2], headers)
             await self._submit(tasks[len(tasks) // 2 :], headers)
         else:
             self._judge(tasks[0], error)
+
+    def _without_delayed(self, tasks: list[_Task]) -> list[_Task]:
+        for task in tasks:
+            if (error := self._closed_queues.get(task.queue, self.failure)) is not None:
+                self.delays[task.row.id] = error
+        return [task for task in tasks if task.row.id not in self.delays]
 
     async def _refusal_of(self, tasks: list[_Task], headers: dict[str, str]) -> Exception | None:
         try:
@@ -187,17 +249,29 @@ class _Sending:
             self.refused[row_id] = f"the row cannot be sent: {error}"
         elif _proves_delivery(task, error):
             self.delivered.append(row_id)
-        elif error.code == "invalid" and task.body.get("depends_on"):
+        elif _is_early(error) and task.body.get("depends_on"):
             self.early.append((task, error))
         elif error.status in _FINAL_STATUSES and error.code != _UPGRADE_PENDING:
             self.refused[row_id] = _reason(error)
         else:
-            self.delay = error
+            self.delay = self.delays[row_id] = error
             if error.code in _OF_QUEUE:
-                self._closed_queues.add(task.queue)
+                self._closed_queues[task.queue] = error
 
 
-def _reason(error: RequestRefused) -> str:
+def _is_early(error: RequestRefused | None) -> bool:
+    """Whether the refusal of a dependant may mean that a dependency is unknown."""
+    return error is not None and error.code == "invalid"
+
+
+def _dependencies_of(row: Row) -> list[str]:
+    with contextlib.suppress(TypeError, ValueError):  # The row is refused when it is sent.
+        ids = Submission.from_json(row.submission).body().get("depends_on") or ()
+        return [str(each).lower() for each in ids]
+    return []
+
+
+def _reason(error: QuorateError) -> str:
     return str(error).replace("tasks[0].", "")
 
 

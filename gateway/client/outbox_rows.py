@@ -51,6 +51,9 @@ class Store(Protocol):
     def refuse(self, row_id: str, reason: str) -> None:
         """Set the refusal of a row."""
 
+    def explain(self, ids: Sequence[str], reason: str) -> None:
+        """Set the last error of rows that go on waiting."""
+
     def release(self) -> None:
         """Close the connections that were opened for the calling thread. Later calls still work."""
 

@@ -78,10 +78,12 @@ class Relay:
         Raises:
             QuorateError: the cluster does not take the task now.
         """
-        if (delay := self._courier.deliver([row_id])) is not None:
-            raise delay
-        if self._courier.has_delivered(row_id):
-            self.expect(row_id)  # So that it is deleted.
+        try:
+            if (delay := self._courier.deliver_with_dependencies(row_id)) is not None:
+                raise delay
+        finally:
+            if self._courier.has_delivered:
+                self.expect(row_id)  # So that the rows are deleted.
 
     def flush(self, timeout: float = FLUSH_SECONDS, *, with_retries: bool = False) -> bool:
         """Wait until the rows of ended transactions have been tried once, or *with_retries*.
@@ -206,6 +208,7 @@ class Relay:
         with self._changed:
             takes_all, self._has_leftovers = self._has_leftovers, False
         self._attempt(lambda: self._sweeps.run(takes_all=takes_all))
+        self._attempt(self._courier.store_delays)
         with self._changed:
             if self._problem is not None and not self._has_leftovers and not self._stopped.is_set():
                 self._problem = None

@@ -15,6 +15,7 @@ class OutboxRow(models.Model):
     submission = models.TextField()
     trace = models.TextField(null=True)
     refusal = models.TextField(null=True)  # Why the cluster has refused the task, if it has.
+    last_error = models.TextField(null=True)  # Why the row had to wait, if it had to.
 
     class Meta:
         db_table = TABLE

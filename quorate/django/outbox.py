@@ -102,5 +102,8 @@ class _ModelStore:
     def refuse(self, row_id: str, reason: str) -> None:
         self._rows.filter(id=row_id).update(refusal=reason)
 
+    def explain(self, ids: Sequence[str], reason: str) -> None:
+        self._rows.filter(id__in=ids).update(last_error=reason)
+
     def release(self) -> None:
         connections[self._database].close()

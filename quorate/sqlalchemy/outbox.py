@@ -9,6 +9,7 @@ import asyncio
 import logging
 import weakref
 from collections.abc import Coroutine, Iterator
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
 import sqlalchemy as sa
@@ -20,6 +21,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.outbox_rows import TABLE, Row, new_row
 from quorate.gateway.client.relays import FLUSH_SECONDS, Relay, relay_of
 from quorate.gateway.client.submissions import Submission
+from quorate.gateway.wire.ids import normalized, unix_ms_of, wall_ms
 from quorate.sqlalchemy.store import Executed, TableStore, table_in
 
 if TYPE_CHECKING:
@@ -48,6 +50,8 @@ class WaitingRow(NamedTuple):
 
     id: str
     submission: str  # JSON text, which `Submission.from_json` reads.
+    reason: str | None  # Why it had to wait, or None if no process has reported that yet.
+    age: timedelta  # Since `add`.
 
 
 class Outbox:
@@ -121,6 +125,7 @@ class Outbox:
         """Submit a committed task now, unless that has happened. The cluster then knows its id.
 
         Any process may call this before it asks the cluster about a task that was just added.
+        Dependencies that are still in the outbox are submitted first.
 
         Raises:
             QuorateError: the cluster does not take the task now.
@@ -141,9 +146,11 @@ class Outbox:
     def waiting(self, *, limit: int = 1_000) -> list[WaitingRow]:
         """Return the oldest rows that are neither refused nor deleted yet."""
         columns = self.table.c
-        query = sa.select(columns.id, columns.submission).where(columns.refusal.is_(None))
-        found = self._execute(query.order_by(columns.id).limit(limit))
-        return [WaitingRow(*each) for each in found.rows]
+        query = sa.select(columns.id, columns.submission, columns.last_error)
+        found = self._execute(
+            query.where(columns.refusal.is_(None)).order_by(columns.id).limit(limit)
+        )
+        return [WaitingRow(id_, text, reason, _age_of(id_)) for id_, text, reason in found.rows]
 
     def refused(self) -> list[RefusedRow]:
         """Return the rows that the cluster has refused, oldest first."""
@@ -158,7 +165,9 @@ class Outbox:
         relay = self._relay(self._engine)
         for row_id in rows:
             self._execute(
-                self.table.update().where(self._are_refused((row_id,))).values(refusal=None)
+                self.table.update()
+                .where(self._are_refused((row_id,)))
+                .values(refusal=None, last_error=None)
             )
             relay.expect(row_id)
         return len(rows)
@@ -220,3 +229,8 @@ class Outbox:
     def _are_refused(self, ids: tuple[str, ...]) -> sa.ColumnElement[bool]:
         is_refused = self.table.c.refusal.is_not(None)
         return is_refused & self.table.c.id.in_(ids) if ids else is_refused
+
+
+def _age_of(row_id: str) -> timedelta:
+    added_ms = unix_ms_of(row_id) if normalized(row_id) else None
+    return timedelta(milliseconds=0 if added_ms is None else max(0, wall_ms() - added_ms))

@@ -33,6 +33,7 @@ def table_in(metadata: sa.MetaData, name: str) -> sa.Table:
         ),
         sa.Column("trace", sa.Text),
         sa.Column("refusal", sa.Text),
+        sa.Column("last_error", sa.Text),
         extend_existing=True,
     )
 
@@ -71,6 +72,10 @@ class TableStore:
 
     def refuse(self, row_id: str, reason: str) -> None:
         self.execute(self._table.update().where(self._table.c.id == row_id).values(refusal=reason))
+
+    def explain(self, ids: Sequence[str], reason: str) -> None:
+        rows = self._table.update().where(self._table.c.id.in_(ids))
+        self.execute(rows.values(last_error=reason))
 
     def release(self) -> None:
         if not self._has_own_pool:

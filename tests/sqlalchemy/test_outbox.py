@@ -16,11 +16,11 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from sqlalchemy.schema import CreateTable
 
-from quorate import BlockingClient, Client, Context, Submission, configure, task
+from quorate import BlockingClient, Client, Context, QueueFull, Submission, configure, task
 from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.outbox_rows import new_row
 from quorate.gateway.client.relays import stop_relays
-from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.ids import new_id, uuid7, wall_ms
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.sqlalchemy import Outbox
 from tests.tokens import write_tokens
@@ -305,7 +305,7 @@ def test_a_row_that_waits_can_be_found_and_discarded(outbox, engine):
     first, second = leave_behind(outbox, engine, confirm.submission(1), confirm.submission(2))
 
     assert outbox.discard(first.id) == 1
-    assert outbox.waiting() == [(second.id, second.submission)]
+    assert [row[:3] for row in outbox.waiting()] == [(second.id, second.submission, None)]
 
 
 @pytest.mark.parametrize("first", ["revoked", "work"])
@@ -428,3 +428,41 @@ def test_a_row_whose_dependency_is_nowhere_is_refused(outbox, engine):
 
     (row,) = until(outbox.refused)
     assert row.reason.startswith("depends_on: ")
+
+
+@pytest.mark.parametrize("has_own_id", [False, True])
+def test_delivering_a_row_delivers_its_dependencies_first(outbox, engine, client, has_own_id):
+    ids = []
+    for order in range(3):
+        own = {"id": new_id()} if has_own_id and not order else {}
+        submission = confirm.using(depends_on=ids[-1:], **own).submission(order)
+        (row,) = leave_behind(outbox, engine, submission)
+        ids.append(own.get("id", row.id))
+
+    outbox.deliver(ids[-1])
+
+    assert orders(client) == [0, 1, 2]
+    until(lambda: not rows_in(outbox, engine))
+
+
+def test_any_process_learns_why_rows_wait(outbox, engine, client):
+    client.set_queue("full", max_length=1)
+    client.submit("t", queue="full")
+    ids = commit(outbox, engine, *map(confirm.using(queue="full").submission, (1, 2)))
+    (last,) = commit(outbox, engine, confirm.using(depends_on=ids).submission(3))
+    other = Outbox(engine, sa.MetaData())
+
+    until(lambda: all(row.reason for row in other.waiting()))
+
+    codes = [row.reason.partition(":")[0] for row in other.waiting()]
+    assert codes == ["queue_full", "queue_full", "invalid"]
+    with pytest.raises(QueueFull):
+        other.deliver(last)
+
+
+def test_a_waiting_row_has_an_age(outbox, engine):
+    row = {"id": uuid7(wall_ms() - 36 * 3_600_000, 0), "submission": "{}"}
+    with engine.begin() as connection:
+        connection.execute(outbox.table.insert(), row)
+
+    assert outbox.waiting()[0].age.days == 1

@@ -15,6 +15,7 @@ class Migration(migrations.Migration):
                 ("submission", models.TextField()),
                 ("trace", models.TextField(null=True)),
                 ("refusal", models.TextField(null=True)),
+                ("last_error", models.TextField(null=True)),
             ],
             options={"db_table": "quorate_outbox", "default_permissions": ()},
         ),
