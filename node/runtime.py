@@ -48,6 +48,22 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
     return factory
 
 
+_PYTHONS_THRESHOLDS = (700, 2_000)  # Before Python 3.13, and since.
+WORKER_THRESHOLD = 10_000
+
+
+def collect_less_often() -> None:
+    """Tune garbage collection in a worker's process, once the handlers are imported.
+
+    The runs that start together create thousands of objects, which they soon free again. A
+    threshold that the application has set is kept.
+    """
+    gc.collect()
+    gc.freeze()  # The imported objects are never freed.
+    if gc.get_threshold()[0] in _PYTHONS_THRESHOLDS:
+        gc.set_threshold(WORKER_THRESHOLD)
+
+
 TIDY_SECONDS = 0.1  # The usual interval between two collections.
 BUSY_TIDY_SECONDS = 0.025  # The interval while there are many new objects.
 YOUNG_MANY = 10_000  # With at least this many new objects, the shorter interval applies.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import sys
 from collections.abc import Iterable
@@ -25,7 +24,7 @@ from quorate.node.commands.options import (
     url_option,
 )
 from quorate.node.logs import configure_logging
-from quorate.node.runtime import run
+from quorate.node.runtime import collect_less_often, run
 from quorate.node.worker.declared import limits_in
 from quorate.node.worker.handlers import Surroundings, load_handlers, surroundings_in
 from quorate.node.worker.process_exit import (
@@ -198,8 +197,7 @@ def serve(
 ) -> int:
     """Run a worker until a signal, and return the exit status."""
     start_tracing(WORKER, settings.name)
-    gc.collect()
-    gc.freeze()  # Exclude the imported objects, which are never freed, from garbage collection.
+    collect_less_often()
     handlers = list(handlers)
     resources, middleware, declared = surroundings or Surroundings([], [])
     limits = limits_in((*declared, *handlers))

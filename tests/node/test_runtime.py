@@ -6,6 +6,9 @@ import asyncio
 import gc
 import weakref
 
+import pytest
+
+from quorate.node import runtime
 from quorate.node.runtime import OLD_MAX, YOUNG_MIN, Tidier, tidied
 
 PATIENCE_SECONDS = 20.0
@@ -85,3 +88,16 @@ def test_the_values_of_a_huge_body_are_collected_only_if_they_stay() -> None:
         gc.enable()
 
     assert later < YOUNG_MIN < len(body) // 2 < at_first
+
+
+@pytest.mark.parametrize(("before", "after"), [(700, runtime.WORKER_THRESHOLD), (50, 50), (0, 0)])
+def test_a_worker_raises_only_the_default_threshold_of_the_collector(before, after):
+    thresholds = gc.get_threshold()
+    gc.set_threshold(before)
+    try:
+        runtime.collect_less_often()
+
+        assert gc.get_threshold()[0] == after
+    finally:
+        gc.unfreeze()
+        gc.set_threshold(*thresholds)
