@@ -225,7 +225,7 @@ class Connection:
             AnswerLost: the call may have been executed.
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
-        number, response = self._begin(name, body, extras)
+        number, response = self.begin(name, body, extras)
         deadline = self._loop.time() + timeout_seconds + self._outbox.size / BYTES_PER_SECOND_MIN
         self._deadlines[number] = (deadline, name, timeout_seconds, self.transfers.seconds)
         if deadline < self._timer_at:
@@ -234,8 +234,12 @@ class Connection:
             return await response
         finally:
             del self._deadlines[number]
-            if self._calls.pop(number, None) is not None and not self.closed.is_set():
-                self._outbox.put(frames.packed_cancel(number))
+            self.give_up(number)
+
+    def give_up(self, number: int) -> None:
+        """Tell the node to cancel a call, unless it has been answered."""
+        if self._calls.pop(number, None) is not None and not self.closed.is_set():
+            self._outbox.put(frames.packed_cancel(number))
 
     def ask(
         self,
@@ -245,9 +249,9 @@ class Connection:
         extras: Mapping[str, object] | None = None,
     ) -> asyncio.Future[Answer]:
         """Make a call without a timeout. If the connection ends, the future raises `AnswerLost`."""
-        return self._begin(name, body, extras)[1]
+        return self.begin(name, body, extras)[1]
 
-    def _begin(
+    def begin(
         self, name: str, body: Mapping[str, object] | None, extras: Mapping[str, object] | None
     ) -> tuple[int, asyncio.Future[Answer]]:
         """Send a call. Returns its number and the future of its response."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
 Object = Mapping[str, Any]
+OnAnswer = Callable[[int, Object], None]  # Gets a call's status and value, in a later loop turn.
 
 NOW = 0.0
 

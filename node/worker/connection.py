@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import zlib
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -21,7 +20,7 @@ from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire.frames import Pushed
 from quorate.node.logs import Rarely
-from quorate.node.worker.actions import Ask, Object
+from quorate.node.worker.actions import Ask, Object, OnAnswer
 from quorate.node.worker.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
@@ -72,7 +71,7 @@ class WorkerConnection:
         self._credentials = credentials
         self._connection: Connection | None = None
         self._leaving = asyncio.Event()
-        self._usable = asyncio.Event()  # Set while there is a connection that is not being left.
+        self._postponed: dict[RepeatedCall, None] = {}  # They wait for the next connection.
         self._closing: set[asyncio.Task[None]] = set()
         self._rarely = Rarely(log)
 
@@ -104,33 +103,17 @@ class WorkerConnection:
         else:
             self._ask(connection, ask)
 
-    async def call(self, name: str, body: Object, extras: Object) -> tuple[int, Object]:
+    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> RepeatedCall:
         """Make a call that is safe to repeat, on one node after another until it is served."""
-        failures = 0
-        while True:
-            await self._usable.wait()
-            if (connection := self._connection) is None:
-                continue
-            try:
-                answer = await connection.call(name, body, timeout_seconds=math.inf, extras=extras)
-            except QuorateError:  # The connection has ended.
-                if connection is self._connection:
-                    self._usable.clear()
-                continue
-            except (TypeError, ValueError, OverflowError) as error:
-                return _NOT_SERIALIZABLE, {"detail": str(error)}
-            failures += answer.status == _FAILED
-            if answer.status < _FAILED or failures > FAILURES_MAX:
-                return answer.status, answer.value
-            if connection is self._connection:
-                self.leave(connection.url, answer.value.get("detail", "a call failed"))
+        call = RepeatedCall(self, (name, body, extras), on_answer)
+        call.send()
+        return call
 
     def leave(self, url: str, why: str) -> None:
         """Switch to another node if the current one is at *url*."""
         if self._connection is not None and self._connection.url == url:
             self._rarely.warn(f"switching from {without_password(url)} to another node", why)
             self._leaving.set()
-            self._usable.clear()
 
     async def _connect_once(self) -> None:
         """Connect to the next node and stay until either side ends the connection."""
@@ -143,13 +126,14 @@ class WorkerConnection:
             return
         self._leaving.clear()
         self._connection = connection
-        self._usable.set()
         try:
             self._listener.on_open(self.url)
+            postponed, self._postponed = self._postponed, {}
+            for call in postponed:
+                call.send()
             await self._stay(connection)
         finally:
             self._connection = None
-            self._usable.clear()
             self._listener.on_closed()
             # Close in the background: an unresponsive node must not delay the next connection.
             closing = asyncio.create_task(connection.close())
@@ -185,3 +169,61 @@ class WorkerConnection:
             assert isinstance(error, QuorateError), "a connection raises only QuorateError"
             status, value = _NO_ANSWER, {"detail": str(error)}
         self._listener.on_answer(ask, status, value)
+
+
+class RepeatedCall:
+    """One `WorkerConnection.call`. It uses callbacks, because an asyncio task per step is slow."""
+
+    __slots__ = ("_failures", "_link", "_on_answer", "_request", "_sent")
+
+    def __init__(
+        self, link: WorkerConnection, request: tuple[str, Object, Object], on_answer: OnAnswer
+    ) -> None:
+        self._link = link
+        self._request = request
+        self._on_answer: OnAnswer | None = on_answer
+        self._sent: tuple[Connection, int] | None = None  # With the call's number there.
+        self._failures = 0
+
+    def send(self) -> None:
+        """Send the call now, or else on the next connection."""
+        link, connection = self._link, self._link._connection
+        if self._on_answer is None:
+            return
+        if connection is None or connection.closed.is_set() or link._leaving.is_set():
+            link._postponed[self] = None
+            return
+        try:
+            number, answered = connection.begin(*self._request)
+        except (TypeError, ValueError, OverflowError) as error:
+            problem = {"detail": str(error)}
+            asyncio.get_running_loop().call_soon(self._end, _NOT_SERIALIZABLE, problem)
+            return
+        self._sent = connection, number
+        answered.add_done_callback(self._on_done)
+
+    def cancel(self) -> None:
+        """Give up the call. No answer is reported."""
+        self._on_answer = None
+        self._link._postponed.pop(self, None)
+        if self._sent is not None:
+            connection, number = self._sent
+            connection.give_up(number)
+
+    def _on_done(self, answered: asyncio.Future[Answer]) -> None:
+        assert self._sent is not None, "only a call that was sent is answered"
+        (connection, _), self._sent = self._sent, None
+        if answered.exception() is None:  # Otherwise the connection has ended.
+            status, value, _ = answered.result()
+            self._failures += status == _FAILED
+            if status < _FAILED or self._failures > FAILURES_MAX:
+                self._end(status, value)
+                return
+            if connection is self._link._connection:
+                self._link.leave(connection.url, value.get("detail", "a call failed"))
+        self.send()
+
+    def _end(self, status: int, value: Object) -> None:
+        on_answer, self._on_answer = self._on_answer, None
+        if on_answer is not None:
+            on_answer(status, value)

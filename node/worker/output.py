@@ -168,6 +168,11 @@ class RunOutput:
         if self._values is not None:
             await self._values.wait_while_full()
 
+    @property
+    def has_emitted(self) -> bool:
+        """Whether the run has queued any value."""
+        return self._values is not None
+
     async def wait_until_stored(self) -> None:
         """Wait until the values that were emitted so far are stored or discarded."""
         if self._values is not None:

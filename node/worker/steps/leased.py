@@ -333,13 +333,15 @@ class LeasedWorkflow(Workflow):
         if CANCEL in replay.saved:
             self._request_cancel()
         replay.review()
-        self._wake(replay.to_wake)
-        replay.to_wake.clear()
+        if replay.to_wake:
+            self._wake(replay.to_wake)
+            replay.to_wake.clear()
         while replay.to_interrupt:
             if function := self._functions.get(replay.to_interrupt.pop()):
                 self._threads.discard(function.step)
                 function.interrupt()
-        self._start_functions()
+        if replay.to_run:
+            self._start_functions()
         self._saver.send()
         if replay.running or self._saver.is_busy or self._woken:
             return

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.step_values import CANCEL
-from quorate.node.worker.actions import Object
+from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import StopReason
 from quorate.node.worker.output import RunOutput
 from quorate.node.worker.steps.leased import Notice
-from quorate.node.worker.steps.saving import Answer, Shared
+from quorate.node.worker.steps.saving import Pending, Shared, StartCall, answer_to
 
 _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 
@@ -21,7 +22,7 @@ _LEASE_OVER = frozenset({"lease_lost", "task_unknown"})
 class WorkerSteps(NamedTuple):
     """What a worker provides for the steps of all its runs."""
 
-    call: Callable[[str, Object, Object], Awaitable[Answer]]
+    call: StartCall
     shared: Shared
 
 
@@ -50,20 +51,29 @@ class RunLink:
         """Note that the handler has started a step."""
         self.is_used = True
 
-    async def call(self, name: str, body: Object, extras: Object) -> Answer:
+    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Make a call about the task. If the lease turns out to be lost, stop the run."""
         fields = {**body, "id": self.lease["id"]}
+        checked = partial(self._check_lease, on_answer)
         if name == "add_steps":
             fields["lease_token"] = self.lease["lease_token"]
-            if self._output is not None:  # A saved step does not emit its values again.
-                await self._output.wait_until_stored()
-        status, value = await self._call(name, fields, extras)
+            if self._output is not None and self._output.has_emitted:
+                return asyncio.create_task(self._add_after(self._output, fields, extras, checked))
+        return self._call(name, fields, extras, checked)
+
+    async def _add_after(
+        self, output: RunOutput, fields: Object, extras: Object, on_answer: OnAnswer
+    ) -> None:
+        await output.wait_until_stored()  # A saved step does not emit its values again.
+        on_answer(*await answer_to(self._call, "add_steps", fields, extras))
+
+    def _check_lease(self, on_answer: OnAnswer, status: int, value: Object) -> None:
         is_over = (
             value["status"] != "processing" if status < 400 else value.get("code") in _LEASE_OVER
         )
         if is_over and self._stop is not None:
             self._stop("lease lost")
-        return status, value
+        on_answer(status, value)
 
     def listen(self, listener: Callable[[Notice], None]) -> None:
         """Pass all notices to *listener*, also the earlier ones. Any thread may call this."""
@@ -102,7 +112,7 @@ class RunLink:
             if not has_more and self._stop is not None:
                 self._stop("cancelled")
                 return
-            status, page = await self.call("steps", {"cursor": page["next"]}, {})
+            status, page = await answer_to(self.call, "steps", {"cursor": page["next"]}, {})
             if status >= 400:
                 self._checking = None  # The next heartbeat repeats the notice.
                 return

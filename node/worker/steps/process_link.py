@@ -17,11 +17,11 @@ from typing import Any
 
 import msgpack
 
-from quorate.node.worker.actions import Object
+from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import Context
 from quorate.node.worker.steps.leased import LeasedWorkflow
 from quorate.node.worker.steps.link import RunLink
-from quorate.node.worker.steps.saving import Answer, Shared
+from quorate.node.worker.steps.saving import Answer, Pending, Shared, answer_to
 
 _CHUNK_BYTES = 256 * 1024
 
@@ -52,7 +52,7 @@ class Relay:
             each.cancel()
 
     async def _call(self, number: int, name: str, body: Object, extras: Object) -> None:
-        self._send(number, await self._link.call(name, body, extras))
+        self._send(number, await answer_to(self._link.call, name, body, extras))
         del self._calls[number]
 
     def _send(self, number: int | None, content: object) -> None:
@@ -116,8 +116,15 @@ class ProcessLink:
             self._is_used = True
             self._send("use")
 
-    async def call(self, name: str, body: Object, extras: Object) -> Answer:
+    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Let the worker make a call."""
+
+        async def report() -> None:
+            on_answer(*await self._call(name, body, extras))
+
+        return asyncio.create_task(report())
+
+    async def _call(self, name: str, body: Object, extras: Object) -> Answer:
         number = next(self._numbers)
         try:
             self._send("call", number, name, body, extras)

@@ -10,10 +10,11 @@ import asyncio
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 from quorate.gateway.tracing.active import carried
-from quorate.node.worker.actions import Object
+from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import GiveUp
 from quorate.node.worker.retry import Retry
 from quorate.node.worker.steps.journal import JournalCache
@@ -27,14 +28,39 @@ _FULL = 429
 Answer = tuple[int, Object]
 
 
+class Pending(Protocol):
+    """A call in flight."""
+
+    def cancel(self) -> object:
+        """Give up the call. No answer is reported."""
+
+
+StartCall = Callable[[str, Object, Object, OnAnswer], Pending]
+
+
 class Link(Protocol):
     """A run's way to the cluster."""
 
     def use(self) -> None:
         """Note that the handler starts steps, so that a cancellation must not stop it."""
 
-    async def call(self, name: str, body: Object, extras: Object) -> Answer:
+    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
         """Repeat a call about the task until it is answered. A lost lease stops the run."""
+
+
+async def answer_to(call: StartCall, name: str, body: Object, extras: Object) -> Answer:
+    """Make a call, and wait for its answer."""
+    answered: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+
+    def on_answer(status: int, value: Object) -> None:
+        if not answered.done():
+            answered.set_result((status, value))
+
+    pending = call(name, body, extras, on_answer)
+    try:
+        return await answered
+    finally:
+        pending.cancel()
 
 
 @dataclass(slots=True)
@@ -48,15 +74,60 @@ class Shared:
     branching_types: set[str] = field(default_factory=set)  # Their branches may appear late.
 
 
-class _Refused(Exception):
-    def __init__(self, status: int, problem: Object) -> None:
-        super().__init__(problem.get("detail", f"HTTP status {status}"))
-        self.is_temporary = status == _FULL or problem.get("code") == "upgrade_pending"
+class _Exchange:
+    """Makes a call, and then reads pages until no more follow. It repeats calls that got a 429."""
 
-    def as_failure(self) -> Exception:
-        if self.is_temporary:
-            return Retry(str(self), after=GIVE_BACK_SECONDS, counts=False)
-        return GiveUp(f"the cluster rejected a step: {self}")
+    __slots__ = ("_call", "_has_children", "_link", "_on_end", "_pages", "_pending")
+
+    def __init__(
+        self,
+        link: Link,
+        call: tuple[str, Object, Object],
+        on_end: Callable[[list[Object] | Exception], None],
+        *,
+        has_children: bool = False,
+    ) -> None:
+        """*on_end* gets the pages, or the error with which a refusal fails the attempt."""
+        self._link = link
+        self._call = call
+        self._on_end = on_end
+        self._has_children = has_children
+        self._pages: list[Object] = []
+        self._pending: Pending | None = None
+        self._send()
+
+    def cancel(self) -> None:
+        if self._pending is not None:
+            self._pending.cancel()
+            self._pending = None
+
+    def _send(self) -> None:
+        name, body, extras = self._call
+        self._pending = self._link.call(name, body, extras, self._on_answer)
+
+    def _on_answer(self, status: int, value: Object) -> None:
+        if self._pending is None:
+            return  # This very answer has stopped the run.
+        self._pending = None
+        if status < 400:
+            self._pages.append(value)
+            if value["more"]:
+                self._call, self._has_children = ("steps", {"cursor": value["next"]}, {}), False
+                self._send()
+            else:
+                self._on_end(self._pages)
+        # Parents that waited for memory in their slots would keep children from freeing it.
+        elif status != _FULL or (self._has_children and value.get("code") == "cluster_full"):
+            self._on_end(_failure(status, value))
+        else:
+            self._pending = asyncio.get_running_loop().call_later(AGAIN_SECONDS, self._send)
+
+
+def _failure(status: int, problem: Object) -> Exception:
+    detail = problem.get("detail", f"HTTP status {status}")
+    if status == _FULL or problem.get("code") == "upgrade_pending":
+        return Retry(detail, after=GIVE_BACK_SECONDS, counts=False)
+    return GiveUp(f"the cluster rejected a step: {detail}")
 
 
 class Saver:
@@ -78,8 +149,8 @@ class Saver:
         self._lock = lock
         self._on_answer: Callable[[], None] | None = on_answer
         self._trace = carried()  # Children appear under the span of this run.
-        self._request: asyncio.Task[None] | None = None
-        self._poll: asyncio.Task[None] | None = None
+        self._request: Pending | None = None
+        self._poll: Pending | None = None
 
     @property
     def is_busy(self) -> bool:
@@ -90,16 +161,17 @@ class Saver:
         """Start the next request, if one is needed and none is in flight."""
         if self._request is not None:
             return
-        replay, start = self._replay, self._shared.loop.create_task
+        replay = self._replay
         if self.is_busy:
             self._end_poll()
             self.must_read = False
-            batch, continues = replay.take_batch()
-            self._request = start(self._exchange(batch, continues=continues))
+            self._request = self._exchange()
         elif not (replay.running and any(wait.is_remote for wait in replay.waits)):
             self._end_poll()
         elif self._poll is None:
-            self._poll = start(self._watch())
+            # A running function keeps the task from being suspended, so wait for the others here.
+            body = {"wait": POLL_SECONDS, "cursor": replay.journal.cursor}
+            self._poll = _Exchange(self._link, ("steps", body, {}), self._on_polled)
 
     def close(self) -> None:
         """Give up the requests in flight."""
@@ -107,64 +179,52 @@ class Saver:
         self._end_poll()
         if self._request is not None:
             self._request.cancel()
+            self._request = None
 
     def _end_poll(self) -> None:
         if self._poll is not None:
             self._poll.cancel()
             self._poll = None
 
-    async def _exchange(self, batch: list[Unsaved], *, continues: bool) -> None:
-        """Add the steps of *batch*, if it has any, and read all that is new."""
-        steps = [{"name": each.step.name, **each.fields} for each in batch]
-        body = {"steps": steps, "continues": continues} if batch else {}
-        has_children = any("task" in each for each in steps)
-        try:
-            pages = await self._pages(
-                "add_steps" if batch else "steps", body, has_children=has_children
-            )
-        except _Refused as refused:
-            with self._lock:
-                self._replay.refused(batch, refused.as_failure(), continues=continues)
-                self._request = None
-                self._announce()
-        else:
-            self._shared.is_upgraded = True
-            with self._lock:
-                self._replay.load(pages)
+    def _exchange(self) -> _Exchange:
+        """Add the next batch of steps, if there is one, and read all that is new."""
+        batch, continues = self._replay.take_batch()
+        on_end = partial(self._on_exchanged, batch, continues)
+        cursor = self._replay.journal.cursor
+        if not batch:
+            return _Exchange(self._link, ("steps", {"cursor": cursor}, {}), on_end)
+        steps, has_children = [], False
+        for each in batch:
+            steps.append({"name": each.step.name, **each.fields})
+            has_children |= "task" in each.fields
+        body = {"steps": steps, "continues": continues, "cursor": cursor}
+        call = "add_steps", body, self._trace if has_children else {}
+        return _Exchange(self._link, call, on_end, has_children=has_children)
+
+    def _on_exchanged(
+        self, batch: list[Unsaved], continues: bool, read: list[Object] | Exception
+    ) -> None:
+        with self._lock:
+            if isinstance(read, Exception):
+                self._replay.refused(batch, read, continues=continues)
+            else:
+                self._shared.is_upgraded = True
+                self._replay.load(read)
                 self.has_added = self.has_added or any(each.wait for each in batch)
                 if self._shared.replays and self.has_added:
                     self._replay.is_leaving = self._replay.is_frozen = True
-                self._request = None
-                self._announce()
+            self._request = None
+            self._announce()
 
-    async def _watch(self) -> None:
-        """Wait for a step to end, while a running function keeps the task from being suspended."""
-        try:
-            pages = await self._pages("steps", {"wait": POLL_SECONDS})
-        except _Refused:
-            pages = []
-            await asyncio.sleep(AGAIN_SECONDS)
+    def _on_polled(self, read: list[Object] | Exception) -> None:
         with self._lock:
-            self._replay.load(pages)
+            if isinstance(read, Exception):
+                self._poll = self._shared.loop.call_later(AGAIN_SECONDS, self._on_polled, [])
+                return
+            self._replay.load(read)
             self._poll = None
             self._announce()
 
     def _announce(self) -> None:
         if self._on_answer is not None:
             self._on_answer()
-
-    async def _pages(self, name: str, body: Object, *, has_children: bool = False) -> list[Object]:
-        pages: list[Object] = []
-        cursor = self._replay.journal.cursor
-        while not pages or pages[-1]["more"]:
-            fields = body if cursor is None else {**body, "cursor": cursor}
-            status, value = await self._link.call(name, fields, self._trace if has_children else {})
-            if status < 400:
-                pages.append(value)
-                name, body, cursor, has_children = "steps", {}, value["next"], False
-            # Parents that waited for memory in their slots would keep children from freeing it.
-            elif status != _FULL or (has_children and value.get("code") == "cluster_full"):
-                raise _Refused(status, value)
-            else:
-                await asyncio.sleep(AGAIN_SECONDS)
-        return pages

@@ -11,6 +11,7 @@ from quorate.gateway.wire.frames import Pushed
 from quorate.node.testing.cluster import MemoryCluster
 from quorate.node.worker.actions import Ask
 from quorate.node.worker.connection import PAUSE_SECONDS, WorkerConnection
+from quorate.node.worker.steps.saving import answer_to
 
 NOBODY = "http://127.0.0.1:1"
 END_SECONDS = 15.0
@@ -133,3 +134,34 @@ async def test_a_call_between_connections_is_nobody_s(quorate_cluster: MemoryClu
         assert await ear.heard.get() == ("open", quorate_cluster.url)
         link.ask(Ask("worker", {"id": "now"}))
         assert (await ear.heard.get())[1] == "worker"
+
+
+async def test_a_repeatable_call_waits_for_a_connection_unless_it_is_cancelled(quorate_cluster):
+    async with linked(quorate_cluster.url) as (link, _ear):
+        answers = []
+        link.call("livez", {}, {}, lambda *answer: answers.append(answer)).cancel()
+
+        status, _ = await answer_to(link.call, "livez", {}, {})
+
+    assert (status, answers) == (200, [])
+
+
+async def test_a_repeatable_call_is_sent_again_when_its_connection_ends(quorate_cluster):
+    url = quorate_cluster.url
+    async with linked(url, url) as (link, ear):
+        _, task = await answer_to(link.call, "submit", {"type": "t", "data": 1}, {})
+        answers = asyncio.Queue()
+        link.call(
+            "task", {"id": task["id"], "wait": 30}, {}, lambda _, got: answers.put_nowait(got)
+        )
+
+        link.leave(url, "a test")
+        await ear.until("closed")
+        await answer_to(link.call, "cancel", {"id": task["id"]}, {})
+
+        assert (await answers.get())["status"] == "cancelled"
+
+
+async def test_a_repeatable_call_that_cannot_be_serialized_gets_422(quorate_cluster):
+    async with linked(quorate_cluster.url) as (link, _ear):
+        assert (await answer_to(link.call, "submit", {"data": object()}, {}))[0] == 422
