@@ -61,8 +61,8 @@ class Replica:
 
     - Writes: `Proposals` sends a command to the leader, where `Sequencer` timestamps it and appends
       it to the log. `Driver` stores the log and replicates it.
-    - Committed entries: every node applies them to its state machine. Then `Proposals` returns the
-      replies to the callers, and `Watches` publishes the events.
+    - Committed entries: every node applies them to its state machine. Then `Watches` publishes the
+      events, and `Proposals` returns the replies to the callers.
     - Reads: `ReadIndex` finds the log index that a read must see, and `AppliedWaiters` waits until
       this node has applied it.
     - Members: `MembershipChanges` adds and removes members. `Snapshots` sends a snapshot to a
@@ -185,6 +185,8 @@ class Replica:
         check_version(self.machine, newest=self.settings.newest_version)
         self.machine.seal(command, codec.pack_outcome(self.machine, applied))
         reach("replica.before_answers")
+        # Events go first, so that a worker gets its task before the client gets its reply.
+        self._watches.push(applied.events)
         start = 0
         for group in entry.groups:
             stop = start + len(group.commands)
@@ -193,7 +195,6 @@ class Replica:
             elif group.origin == NOBODY:
                 self._sequencer.own_applied(group.request)
             start = stop
-        self._watches.push(applied.events)
 
     def engine_moved(self) -> None:
         engine = self._engine
