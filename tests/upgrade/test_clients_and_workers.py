@@ -124,7 +124,8 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
         async with working(cluster.urls[0], echo):
             ended = [await handle.ended(timeout=20) for handle in handles]
 
-    assert [(each["result"], each["deliveries"]) for each in ended] == [(n, 1) for n in range(100)]
+    # On a busy host, the worker returns tasks that it has leased ahead, so deliveries may be more.
+    assert [(each["result"], each["attempts"]) for each in ended] == [(n, 0) for n in range(100)]
 
 
 async def test_a_released_node_stores_the_trace_of_a_new_client(
