@@ -264,7 +264,7 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[Completion
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(FAILURE, _failure_of),
+    body=BodyParser(FAILURE, _failure_of, uses_rules=True),
     problems=[*LEASE_PROBLEMS, "limit_unused", "limit_unknown", "upgrade_pending"],
 )
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[SettledResponse]:

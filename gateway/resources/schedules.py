@@ -348,7 +348,7 @@ async def get_schedule(call: Call, name: str, reading: Reading) -> Reply[Schedul
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     # Checking the cron expressions takes milliseconds, and one message may bring a hundred bodies.
-    body=BodyParser(SCHEDULE, _put_of, is_slow=True),
+    body=BodyParser(SCHEDULE, _put_of, is_slow=True, uses_rules=True),
     since=ANY_VERSION,  # A dry run works under all rules.
     statuses=[200, 201],
     problems=["upgrade_pending", "id_conflict", "schedules_full", "cluster_full", *owners.PROBLEMS],

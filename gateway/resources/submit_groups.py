@@ -59,10 +59,12 @@ async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dic
     """Submit the tasks of *calls*, and return the outcome for each call number."""
     outcomes: dict[int, Outcome] = {}
     tasks: dict[int, NewTask] = {}
-    defaults, rules = service.defaults, service.rules
     try:
         if (caller := current_caller()) is not None:
             caller.check_roles(roles)
+        if not service.knows_rules:
+            await service.learn_rules()
+        defaults, rules = service.defaults, service.rules
         for call in calls:
             try:
                 new = submissions.new_task(call.members, _EXTRAS, defaults, _MSGPACK, rules=rules)

@@ -353,7 +353,7 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageRe
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
-    body=BodyParser(REGISTRATION, _registration_of),
+    body=BodyParser(REGISTRATION, _registration_of, uses_rules=True),
     statuses=[201],
     problems=["worker_lost", "id_conflict"],
     response_headers=LOCATION,

@@ -193,6 +193,8 @@ class Route:
             for name, key in last_to_first:
                 arguments = (key.read(call.path[name]), *arguments)
             if body is not None:
+                if body.uses_rules and not call.service.knows_rules:
+                    await call.service.learn_rules()
                 parsed = await call.parse(body)
                 if passes_body:
                     arguments += (parsed,)

@@ -75,6 +75,7 @@ class BodyParser(Generic[T_co]):
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
+    uses_rules: bool = False  # Whether the result depends on `Service.rules`.
 
     @property
     def takes_lines(self) -> bool:

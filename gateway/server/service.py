@@ -96,6 +96,7 @@ class Service:
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
     is_stopping: bool = False  # If true, new requests are refused.
+    knows_rules: bool = False  # Whether `learn_rules` has succeeded.
     # Held while a large page is built.
     large_pages: asyncio.Lock = field(default_factory=asyncio.Lock)
     searching: asyncio.Lock = field(default_factory=asyncio.Lock)  # Held during a step of a search.
@@ -148,13 +149,22 @@ class Service:
         """
         if self.rules >= needed:
             return
-        # Catch up first, because this node may not have applied the upgrade yet.
-        await self.read(GetEventSpan(), FRESH)
-        until = self.now() + NEW_CLUSTER_SECONDS
-        while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
-            await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
+        await self.learn_rules()
         if self.rules < needed:
             raise upgrade_pending(what)
+
+    async def learn_rules(self) -> None:
+        """Bring `rules` up to date. A node that has just started has those of its last snapshot.
+
+        Raises:
+            QuorateError: as `Replica.read`.
+        """
+        if self.rules < self.replica.settings.newest_version:
+            await self._answer(GetEventSpan(), FRESH)
+            until = self.now() + NEW_CLUSTER_SECONDS
+            while self.rules == FIRST_VERSION and self.now() < until:  # noqa: ASYNC110 - No event.
+                await asyncio.sleep(NEW_CLUSTER_PAUSE_SECONDS)
+        self.knows_rules = True
 
     async def allowed(self, command: Command[R]) -> Command[R]:
         """Return *command* as `propose` would commit it for a token with some queues only.
