@@ -51,6 +51,8 @@ class HostClocks:
         self._was_majority_wrong = False  # Since the last reading.
         self._errors_ms: set[int] = set()  # The errors that clocks had since the last reading.
         self._was_timed = False
+        # The end of the log when a majority began to keep the time; None while it does not.
+        self._untimed_index: int | None = None
         self._were_only_set_back = True
 
     def note_skew(self, nodes: Iterable[SimulatedNode], *, is_majority: bool) -> None:
@@ -70,6 +72,12 @@ class HostClocks:
             self._were_only_set_back &= self._was_timed and is_far_behind
         timing = [node for node in members if node.replica and node.replica.knows_wall_time]
         is_timed = 2 * len(timing) > len(names)
+        if not is_timed:
+            self._untimed_index = None
+        elif engine is not None:
+            if self._untimed_index is None:
+                self._untimed_index = engine.log.last_index
+            is_timed = engine.applied_index >= self._untimed_index
         self._was_timed |= is_timed
         self._was_majority_wrong, self._errors_ms = False, set(wrong)
         return Reading(
