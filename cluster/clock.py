@@ -50,7 +50,8 @@ class MajorityClock:
         self._wall_ms = wall_ms  # This host's wall clock.
         self._loop = asyncio.get_running_loop()
         self.stopwatch = Stopwatch(loop_ms=self._loop_ms, uptime_ms=uptime_ms)
-        driver.mesh.measured = self.stopwatch.read
+        self._uptime_ms = uptime_ms
+        driver.mesh.measured, driver.mesh.uptime_ms = self.stopwatch.read, uptime_ms
         self._has_begun = False  # Whether `now_ms` has set the stopwatch in this term.
         # The calendar offset once this leader's commands are applied; None if it has not set one.
         self._offset_ms: int | None = None
@@ -66,7 +67,7 @@ class MajorityClock:
 
     def follow_leader(self, connection: PeerConnection | None) -> None:
         """On a follower, keep the stopwatch in step with that of the leader on *connection*."""
-        if connection is not None and (measured := connection.clock.measured(self._loop_ms())):
+        if connection is not None and (measured := self._measured_by(connection)):
             self.stopwatch.adjust_to(measured, delay_ms=connection.clock.delay_ms)
 
     def now_ms(self) -> int:
@@ -171,8 +172,8 @@ class MajorityClock:
 
     def _resume(self) -> None:
         """Continue from a running node's measurement, or else from the last entry's wall time."""
-        last_ms, now_ms = self._machine.wall_time_ms, self._loop_ms()
-        peers = (each.clock.measured(now_ms) for each in self._driver.mesh.connections.values())
+        last_ms = self._machine.wall_time_ms
+        peers = map(self._measured_by, self._driver.mesh.connections.values())
         for measured in (self.stopwatch.read(), *sorted(filter(None, peers), reverse=True)):
             # A measurement from before the last entry has missed a jump of wall time.
             if measured is not None and measured.latest_ms + JUMP_MS >= last_ms:
@@ -181,6 +182,9 @@ class MajorityClock:
                 self.stopwatch.set(Measured(wall_ms, slept_ms), is_complete=True)
                 return
         self.stopwatch.set(Measured(last_ms, 0), is_complete=False)
+
+    def _measured_by(self, connection: PeerConnection) -> Measured | None:
+        return connection.clock.measured(self._loop_ms(), uptime_ms=self._uptime_ms())
 
     def _is_date_certain(self) -> bool:
         """Whether the date is right, and clocks that are not known yet cannot change that."""

@@ -37,13 +37,12 @@ class Measured(NamedTuple):
 class PeerClock:
     """Builds the pings for one connection, and tracks the clock readings in the peer's pings."""
 
-    __slots__ = ("_came_ms", "_measured", "_sent_ms", "_wall_ms", "answered_ms", "delay_ms")
-
     def __init__(self) -> None:
         self._wall_ms: int | None = None  # The peer's wall clock in its last ping.
         self._measured: Measured | None = None  # The measurement in that ping.
         self._sent_ms = 0  # When the peer sent its last ping, in the peer's event-loop time.
         self._came_ms = 0  # When the peer's last ping arrived, in this node's event-loop time.
+        self._came_uptime_ms = 0  # The same in this host's uptime, which includes its sleep.
         self.delay_ms = math.inf  # The round trip, which limits how long a ping was under way.
         self.answered_ms = -1  # When this node sent the newest ping that the peer has answered.
 
@@ -60,23 +59,25 @@ class PeerClock:
             return wall_ms, now_ms, None, 0, *(measured or ())
         return wall_ms, now_ms, self._sent_ms, now_ms - self._came_ms, *(measured or ())
 
-    def heard(self, ping: Any, *, now_ms: int) -> bool:
+    def heard(self, ping: Any, *, now_ms: int, uptime_ms: int) -> bool:
         """Process a ping; returns whether the peer wants an answer."""
         match ping:
             case [int(wall_ms), int(sent_ms), (int() | None) as answered_ms, int(held_ms), *rest]:
                 self._wall_ms, self._sent_ms, self._came_ms = wall_ms, sent_ms, now_ms
-                self._measured = _measured_in(rest)
+                self._measured, self._came_uptime_ms = _measured_in(rest), uptime_ms
                 if answered_ms is not None:
                     self.answered_ms = max(self.answered_ms, answered_ms)
                     self.delay_ms = max(0, now_ms - answered_ms - held_ms)
                 return answered_ms is None
         return False
 
-    def measured(self, now_ms: int) -> Measured | None:
+    def measured(self, now_ms: int, *, uptime_ms: int) -> Measured | None:
         """What the peer's stopwatch shows now, at least; None if it has no measurement."""
         if self._measured is None:
             return None
-        return Measured(self._measured.wall_ms + now_ms - self._came_ms, self._measured.slept_ms)
+        awake_ms = now_ms - self._came_ms
+        asleep_ms = max(0, uptime_ms - self._came_uptime_ms - awake_ms)
+        return Measured(self._measured.wall_ms + awake_ms, self._measured.slept_ms + asleep_ms)
 
     def bounds(self, now_ms: int, *, since_ms: int | None = None) -> Bounds | None:
         """What the peer's wall clock shows now; None if unknown or last read before *since_ms*."""

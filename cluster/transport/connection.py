@@ -55,6 +55,7 @@ class Owner(Protocol):
     security: Security
     receiver: Receiver
     measured: Callable[[], Measured | None]  # This node's measurement of the cluster's wall time.
+    uptime_ms: Callable[[], int]
 
     def greeting(self) -> Greeting:
         """The greeting that this node sends on a new connection."""
@@ -224,7 +225,8 @@ class PeerConnection(asyncio.Protocol):
             return
         if self.peer:
             if channel is Channel.PING:
-                if self.clock.heard(content, now_ms=round(self.heard_at * 1000)):
+                now_ms, uptime_ms = round(self.heard_at * 1000), self._owner.uptime_ms()
+                if self.clock.heard(content, now_ms=now_ms, uptime_ms=uptime_ms):
                     self._owner.pinged(self)
             else:
                 self._owner.receiver.frame_received(self, channel, content)

@@ -66,6 +66,7 @@ class Mesh:
         self._nonce = nonce
         self._wall_ms = wall_ms  # This host's wall clock, which every ping contains.
         self.measured: Callable[[], Measured | None] = lambda: None  # Pings contain this too.
+        self.uptime_ms: Callable[[], int] = lambda: 0  # Gives the age of a peer's measurement.
         self.receiver = receiver
         self.cluster_id = ""  # Empty until the cluster has formed.
         self.connections: dict[str, PeerConnection] = {}
