@@ -8,6 +8,7 @@ QuorateError
 │   └── MemberUnknown       no member has this id
 ├── OutcomeUnknown          the command may have been applied; a repeat must have the same ids
 ├── NotCaughtUp             this node did not apply the requested index in time
+├── BodyUnavailable         no node that could be reached has an intact copy of a task's data
 ├── EntriesGone             the requested log entries are no longer kept
 ├── EventsLost              events that the reader has not received are no longer kept
 ├── StorageError            the data directory cannot be used
@@ -66,6 +67,10 @@ class OutcomeUnknown(QuorateError):
 
 class NotCaughtUp(QuorateError):
     """This node did not apply the requested index in time."""
+
+
+class BodyUnavailable(QuorateError):
+    """A body, such as a task's data, could not be read from this node or a peer in time."""
 
 
 class EntriesGone(QuorateError):

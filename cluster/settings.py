@@ -20,6 +20,9 @@ TAIL_BYTES = 16 * 1024 * 1024
 TAIL_ENTRIES = 10_000
 UPGRADE_SECONDS = 3_600.0
 SCRUB_SECONDS = 600.0
+PACK_BYTES = 16 * 1024 * 1024
+BODY_CACHE_BYTES = 32 * 1024 * 1024
+ERASE_SECONDS = 3_600.0
 ELECTION_SECONDS = 0.5  # Election timeouts are random, from this time to twice as long.
 
 
@@ -55,6 +58,9 @@ class ReplicaSettings:
     tail_bytes: int = TAIL_BYTES
     tail_entries: int = TAIL_ENTRIES
     scrub_seconds: float = SCRUB_SECONDS  # How often the node checks its files for damage.
+    pack_bytes: int = PACK_BYTES  # New bodies are written to a file once they have this size.
+    body_cache_bytes: int = BODY_CACHE_BYTES  # How much memory holds recently used bodies.
+    erase_seconds: float = ERASE_SECONDS  # Deleted data leaves all files within this time.
     # Limits for commands that are not applied yet: see `replication/admission.py`.
     backlog_commands: int = BACKLOG_COMMANDS
     backlog_bytes: int = BACKLOG_BYTES
