@@ -12,7 +12,9 @@ A new field is added at the end of its command, and is marked with `since` in it
 default value must mean the same as leaving the field out. Such fields are omitted from the end of a
 command if they have their default values, so that older versions of Quorate can still read it.
 
-Each section of a snapshot (see `state_machine/snapshot/format.py`) is packed separately.
+Each section of a snapshot (see `state_machine/snapshot/format.py`) is packed separately. References
+to bodies are extension types, so this module finds all of them, wherever the state keeps them. It
+lists them after the last section (`body_frames.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields
 from functools import lru_cache
+from itertools import groupby
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
@@ -28,6 +31,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 import msgspec
 
+from quorate.cluster import body_frames
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.field_conversions import (
     NEW_TASKS,
@@ -36,6 +40,7 @@ from quorate.cluster.field_conversions import (
     for_packing,
     for_unpacking,
 )
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.hashing import hashed_values
@@ -49,9 +54,12 @@ from quorate.cluster.state_machine.new_task import (
     values_of_spec,
     without_defaults,
 )
+from quorate.cluster.state_machine.payloads import Joined, Stored
 from quorate.cluster.state_machine.snapshot import reader, writer
 
 ENTRY_VERSION = 1
+STORED_TYPE: Final = 1  # The msgpack extension types of snapshots.
+JOINED_TYPE: Final = 2
 SPECS_REMEMBERED_MAX = 16_384  # The size of the two `TaskSpec` caches (packing and unpacking).
 
 
@@ -144,32 +152,43 @@ def pack_outcome(machine: StateMachine, applied: Applied) -> bytes:
 
 
 def dump_state_machine(machine: StateMachine) -> Iterator[bytes]:
-    """Pack the current state, in sections of about 256 KiB at most.
+    """Pack the current state, in frames of about 256 KiB at most.
 
+    The state's sections come first, then the live list, then the live bodies that are in no file.
     The state must not change meanwhile, so this runs in a forked child process.
     """
+    packer = _SectionPacker()
     for section in writer.dump(machine):
-        yield _pack(section)
+        yield packer.pack(section)
+    live = packer.references()
+    yield from body_frames.pack_live_list(live)
+    yield from body_frames.pack_bodies(_unwritten(machine.state.bodies, live))
 
 
 class StateMachineLoader:
     """Builds a state machine from packed sections. A section loads in a few milliseconds."""
 
-    def __init__(self) -> None:
-        self._loader = reader.Loader()
+    def __init__(self, bodies: Bodies | None = None) -> None:
+        """*bodies* becomes the machine's, and gets the bodies that the snapshot carries."""
+        self._loader = reader.Loader(bodies)
 
     def feed(self, raw: bytes) -> None:
-        """Load the next section.
+        """Load the next frame.
 
         Raises:
             UnsupportedVersion: a newer program wrote the snapshot.
             StorageDamaged: the section is damaged, or it is not the one that must come next.
         """
         try:
-            self._loader.feed(_unpack(raw))
+            if body_frames.is_bodies(raw):
+                bodies = self._loader.finish().state.bodies
+                for stored, content in body_frames.unpack_bodies(raw):
+                    bodies.add(stored, content)
+            elif not body_frames.is_live_list(raw):
+                self._loader.feed(_unpack_section(raw))
         except reader.UnknownVersion as error:
             raise UnsupportedVersion(str(error)) from error
-        except (ValueError, WireError) as error:
+        except ValueError as error:
             raise StorageDamaged(f"cannot read the snapshot: {error}") from error
 
     def finish(self) -> StateMachine:
@@ -182,6 +201,51 @@ class StateMachineLoader:
             return self._loader.finish()
         except ValueError as error:
             raise StorageDamaged(f"cannot read the snapshot: {error}") from error
+
+
+class _SectionPacker:
+    """Packs the sections of one snapshot, and notes the references in them."""
+
+    def __init__(self) -> None:
+        self._seen: list[Stored] = []
+
+    def pack(self, values: object) -> bytes:
+        return _pack(values, enc_hook=self._extension)
+
+    def references(self) -> list[Stored]:
+        """Each reference that was packed, once, sorted by number."""
+        self._seen.sort(key=attrgetter("number"))
+        return [stored for stored, _ in groupby(self._seen)]
+
+    def _extension(self, value: object) -> object:
+        if isinstance(value, Stored):
+            self._seen.append(value)
+            return msgspec.msgpack.Ext(STORED_TYPE, body_frames.pack_reference(value))
+        if isinstance(value, Joined):
+            return msgspec.msgpack.Ext(JOINED_TYPE, self.pack(value.parts))
+        raise TypeError(f"a snapshot cannot store a {type(value).__name__}")
+
+
+def _unwritten(bodies: Bodies, live: list[Stored]) -> Iterator[tuple[Stored, bytes]]:
+    for stored in live:
+        content = bodies.unwritten(stored)
+        if content is not None:
+            yield stored, content
+
+
+def _unpack_section(raw: bytes) -> Any:
+    try:
+        return msgpack.unpackb(raw, use_list=False, raw=False, ext_hook=_from_extension)
+    except (ValueError, TypeError, msgpack.UnpackException) as error:
+        raise ValueError(f"invalid msgpack ({len(raw)} bytes): {error}") from error
+
+
+def _from_extension(code: int, raw: bytes) -> object:
+    if code == STORED_TYPE:
+        return body_frames.unpack_reference(raw)
+    if code == JOINED_TYPE:
+        return Joined(_unpack_section(raw))
+    raise ValueError(f"unknown extension type {code}")
 
 
 def _unpack(raw: Any) -> Any:

@@ -23,7 +23,7 @@ NEW_FEATURES = "*"  # All that are not listed. They may not import each other.
 LAYERS = {
     "values": (
         "sharded_dict", "sorted_records", "queue_patterns", "payloads", "step_values", "model",
-        "new_task",
+        "new_task", "bodies",
         "events", "event_history", "commands", "queries", "paging", "scope", "descriptions",
     ),
     "records": ("records",),

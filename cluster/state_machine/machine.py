@@ -26,6 +26,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine import calendar, timers
 from quorate.cluster.state_machine.all_parts import PARTS
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
@@ -64,13 +65,20 @@ class Deadline(NamedTuple):
 class StateMachine:
     """The task queue and the worker registry."""
 
-    def __init__(self, *, lease_ms: int = 15_000, heartbeat_ms: int = 5_000) -> None:
+    def __init__(
+        self, *, lease_ms: int = 15_000, heartbeat_ms: int = 5_000, bodies: Bodies | None = None
+    ) -> None:
         """Start empty.
 
         *lease_ms* and *heartbeat_ms* apply until a `BeginTerm` command replaces them, so all nodes
         must pass the same values.
         """
-        self.state = State(PARTS, lease_ms=lease_ms, heartbeat_ms=heartbeat_ms)
+        self.state = State(
+            PARTS,
+            Bodies() if bodies is None else bodies,
+            lease_ms=lease_ms,
+            heartbeat_ms=heartbeat_ms,
+        )
         self.state_hash = bytes(HASH_BYTES)
 
     @property
@@ -108,6 +116,11 @@ class StateMachine:
         """The limit of `bytes_used`; None until a leader sets it."""
         bound = self.state.memory_bytes_max
         return None if bound == UNBOUNDED_BYTES else bound
+
+    @property
+    def newest_body(self) -> int:
+        """The number of the newest stored body; 0 before the first."""
+        return self.state.newest_body
 
     @property
     def worker_nodes(self) -> Mapping[str, bool]:
@@ -190,7 +203,7 @@ class StateMachine:
         return Deadline(timers.next_cluster_ms(self.state), timers.next_wall_ms(self.state))
 
     def become(self, other: StateMachine) -> Iterator[None]:
-        """Take over the state and hash of *other*, which must not be used any more.
+        """Take over the state, bodies and hash of *other*, which must not be used any more.
 
         Returns:
             An iterator that frees the previous state, a few milliseconds' work per step.

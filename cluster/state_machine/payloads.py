@@ -9,9 +9,15 @@ from __future__ import annotations
 import json
 import re
 from functools import lru_cache
-from typing import Any, NamedTuple, overload
+from hashlib import sha256
+from typing import Any, Final, NamedTuple, TypeAlias, overload
 
 import msgpack
+from mypy_extensions import mypyc_attr
+
+STORED_FROM: Final = 4  # The first state machine version that keeps bodies outside the state.
+INLINE_BYTES_MAX: Final = 512  # A larger body is `Stored`.
+DIGEST_BYTES: Final = 16
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"
@@ -24,9 +30,74 @@ _ESCAPES = (
 )  # fmt: skip
 
 
-def size_of(payload: bytes | None) -> int:
-    """The length in bytes; 0 if there is no payload."""
-    return 0 if payload is None else len(payload)
+# These two are neither tuples nor dataclasses, which msgspec would pack without telling the codec.
+@mypyc_attr(acyclic=True)
+class Stored:
+    """A reference to a body outside the state. It is the same on all nodes, and never changes."""
+
+    __slots__ = ("digest", "number", "size")
+
+    def __init__(self, number: int, size: int, digest: bytes) -> None:
+        self.number: Final = number
+        self.size: Final = size
+        self.digest: Final = digest
+
+    def __eq__(self, other: object) -> bool:
+        return (
+            isinstance(other, Stored)
+            and self.number == other.number
+            and self.size == other.size
+            and self.digest == other.digest
+        )
+
+    def __hash__(self) -> int:
+        return self.number
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Stored, (self.number, self.size, self.digest)
+
+    def __repr__(self) -> str:
+        return f"Stored({self.number}, {self.size}, {self.digest.hex()})"
+
+
+class Joined:
+    """A payload that consists of parts, so that it can contain a body without reading it."""
+
+    __slots__ = ("parts",)
+
+    def __init__(self, parts: tuple[bytes | Stored, ...]) -> None:
+        self.parts: Final = parts
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Joined) and self.parts == other.parts
+
+    def __hash__(self) -> int:
+        return hash(self.parts)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Joined, (self.parts,)
+
+    def __repr__(self) -> str:
+        return f"Joined{self.parts!r}"
+
+
+Payload: TypeAlias = bytes | Stored | Joined
+
+
+def digest_of(content: bytes) -> bytes:
+    """The digest by which a body is recognised and verified."""
+    return sha256(content).digest()[:DIGEST_BYTES]
+
+
+def size_of(payload: Payload | None) -> int:
+    """The length of the content in bytes; 0 if there is no payload."""
+    if isinstance(payload, bytes):
+        return len(payload)
+    if payload is None:
+        return 0
+    if isinstance(payload, Stored):
+        return payload.size
+    return sum([size_of(part) for part in payload.parts])
 
 
 def is_same(stored: bytes | None, given: bytes) -> bool:

@@ -13,6 +13,7 @@ from operator import attrgetter
 from typing import Final, TypeVar
 
 from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
 from quorate.cluster.state_machine.new_task import TaskSpec
@@ -46,6 +47,7 @@ class State:
         "_on_ended",
         "_on_opened",
         "actor",
+        "bodies",
         "bytes_ended",
         "bytes_used",
         "calendar_offset_ms",
@@ -62,6 +64,7 @@ class State:
         "memory_bytes_max",
         "namespaces",
         "newest_arrival",
+        "newest_body",
         "newest_number",
         "newest_token",
         "now",
@@ -81,7 +84,8 @@ class State:
         "workflows",
     )
 
-    def __init__(self, parts: Parts, *, lease_ms: int, heartbeat_ms: int) -> None:
+    def __init__(self, parts: Parts, bodies: Bodies, *, lease_ms: int, heartbeat_ms: int) -> None:
+        self.bodies = bodies  # Not replicated.
         self.parts = parts
         self.records = parts.new_records()
         self._on_opened, self._on_ended = parts.task_opened, parts.task_ended
@@ -115,6 +119,7 @@ class State:
         self.newest_number = 0  # These counters only increase.
         self.newest_arrival = 0
         self.newest_token = 0
+        self.newest_body = 0
 
         # The workers, keyed by worker number, with the earliest deadline first. Renewing a session
         # moves the worker to the end.

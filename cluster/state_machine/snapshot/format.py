@@ -27,7 +27,7 @@ HEADER = (
     "newest_number", "newest_arrival", "newest_token",
     "memory_bytes_max", "bytes_used", "bytes_ended", "machine_version",
     "calendar_offset_ms",
-    "term_starts", "set_backs",
+    "term_starts", "set_backs", "newest_body",
 )  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.parts import Loading
 from quorate.cluster.state_machine.records.namespaces import Namespace
@@ -23,8 +24,8 @@ class UnknownVersion(ValueError):
 class Loader:
     """Builds the state machine, which must not be used before `finish`."""
 
-    def __init__(self) -> None:
-        self._machine = StateMachine()
+    def __init__(self, bodies: Bodies | None = None) -> None:
+        self._machine = StateMachine(bodies=bodies)
         self._fed = 0
         self._is_whole = False
         self._loading = Loading(self._machine.state)

@@ -1,0 +1,100 @@
+"""The frames that follow the state's sections in a snapshot: the live list, and then bodies.
+
+They can be recognised and read without loading the state. The *live list* has every reference in
+the state once, sorted by number. A frame of *bodies* has references, each followed by its content.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from itertools import islice, starmap
+
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.state_machine.payloads import DIGEST_BYTES, Stored, digest_of
+
+REFERENCE = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and digest of a body.
+REFERENCES_MAX = 4_096  # In one frame of the live list.
+FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.
+
+# msgpack never uses the byte 0xC1, so no section begins with it.
+_LIVE = b"\xc1L"
+_BODIES = b"\xc1B"
+
+
+def is_live_list(frame: bytes) -> bool:
+    """Whether *frame* is a part of the live list."""
+    return frame.startswith(_LIVE)
+
+
+def is_bodies(frame: bytes) -> bool:
+    """Whether *frame* carries bodies."""
+    return frame.startswith(_BODIES)
+
+
+def pack_reference(stored: Stored) -> bytes:
+    """Pack *stored* as `REFERENCE`. Packed references sort by their numbers."""
+    return REFERENCE.pack(stored.number, stored.size, stored.digest)
+
+
+def unpack_reference(raw: bytes) -> Stored:
+    """The inverse of `pack_reference`.
+
+    Raises:
+        StorageDamaged: *raw* has the wrong length.
+    """
+    if len(raw) != REFERENCE.size:
+        raise StorageDamaged(f"a body's reference has {len(raw)} bytes, not {REFERENCE.size}")
+    return Stored(*REFERENCE.unpack(raw))
+
+
+def pack_live_list(references: Iterable[Stored]) -> Iterator[bytes]:
+    """The frames that list *references*, in their order."""
+    packed = map(pack_reference, references)
+    while part := b"".join(islice(packed, REFERENCES_MAX)):
+        yield _LIVE + part
+
+
+def unpack_live_list(frame: bytes) -> list[Stored]:
+    """The references in one frame of the live list.
+
+    Raises:
+        StorageDamaged: the frame ends within a reference.
+    """
+    try:
+        return list(starmap(Stored, REFERENCE.iter_unpack(frame[len(_LIVE) :])))
+    except struct.error as error:
+        raise StorageDamaged(f"the list of live bodies is damaged: {error}") from error
+
+
+def pack_bodies(bodies: Iterable[tuple[Stored, bytes]]) -> Iterator[bytes]:
+    """The frames that carry *bodies*. It takes no more of them than the next frame needs."""
+    parts: list[bytes] = []
+    size = 0
+    for stored, content in bodies:
+        if parts and size + len(content) > FRAME_BYTES_MAX:
+            yield b"".join([_BODIES, *parts])
+            parts, size = [], 0
+        parts += (pack_reference(stored), content)
+        size += REFERENCE.size + len(content)
+    if parts:
+        yield b"".join([_BODIES, *parts])
+
+
+def unpack_bodies(frame: bytes) -> list[tuple[Stored, bytes]]:
+    """The bodies in one frame.
+
+    Raises:
+        StorageDamaged: a body is incomplete, or does not match its digest.
+    """
+    bodies = []
+    end = len(_BODIES)
+    while end < len(frame):
+        start = end + REFERENCE.size
+        stored = unpack_reference(frame[end:start])
+        end = start + stored.size
+        content = frame[start:end]
+        if len(content) != stored.size or digest_of(content) != stored.digest:
+            raise StorageDamaged(f"body {stored.number} does not match its digest")
+        bodies.append((stored, content))
+    return bodies

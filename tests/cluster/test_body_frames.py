@@ -1,0 +1,49 @@
+"""The live list and the bodies at the end of a snapshot."""
+
+import pytest
+
+from quorate.cluster import body_frames
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.state_machine.payloads import Stored, digest_of
+
+
+def body(number, size):
+    content = bytes([number % 256]) * size
+    return Stored(number, size, digest_of(content)), content
+
+
+def test_nothing_needs_no_frames():
+    assert [*body_frames.pack_live_list([]), *body_frames.pack_bodies([])] == []
+
+
+def test_a_long_live_list_is_split():
+    live = [body(number, 1)[0] for number in range(body_frames.REFERENCES_MAX + 1)]
+
+    frames = list(body_frames.pack_live_list(live))
+
+    assert list(map(body_frames.is_live_list, frames)) == [True, True]
+    assert [each for frame in frames for each in body_frames.unpack_live_list(frame)] == live
+
+
+def test_a_large_body_gets_a_frame_of_its_own():
+    bodies = [body(1, 600), body(2, 600), body(3, 1 << 20), body(4, 600)]
+
+    frames = list(body_frames.pack_bodies(bodies))
+
+    assert all(map(body_frames.is_bodies, frames))
+    assert list(map(body_frames.unpack_bodies, frames)) == [bodies[:2], bodies[2:3], bodies[3:]]
+
+
+@pytest.mark.parametrize(("kept", "added"), [(10, b""), (-1, b""), (-1, b"x")])
+def test_a_damaged_body_is_refused(kept, added):
+    (frame,) = body_frames.pack_bodies([body(1, 600)])
+
+    with pytest.raises(StorageDamaged):
+        body_frames.unpack_bodies(frame[:kept] + added)
+
+
+def test_an_incomplete_live_list_is_refused():
+    (frame,) = body_frames.pack_live_list([body(1, 600)[0]])
+
+    with pytest.raises(StorageDamaged):
+        body_frames.unpack_live_list(frame[:-1])
