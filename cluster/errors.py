@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.events import Position
+    from quorate.cluster.state_machine.payloads import Stored
 
 
 class QuorateError(Exception):
@@ -71,6 +72,10 @@ class NotCaughtUp(QuorateError):
 
 class BodyUnavailable(QuorateError):
     """A body, such as a task's data, could not be read from this node or a peer in time."""
+
+    def __init__(self, message: str, bodies: tuple[Stored, ...] = ()) -> None:
+        super().__init__(message)
+        self.bodies = bodies  # Those that were looked for and not found.
 
 
 class EntriesGone(QuorateError):

@@ -24,10 +24,12 @@ from quorate.cluster.raft import disk_records
 from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.admission import Backlog
+from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
 from quorate.cluster.replication.leader import NOBODY, Planner, Sequencer
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.maintenance import Maintenance
+from quorate.cluster.replication.match_planner import MatchPlanner
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
@@ -43,6 +45,7 @@ from quorate.cluster.snapshots.recovery import Recovered, recover
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.auth import Security
@@ -104,9 +107,8 @@ class Replica:
             dispatch=self._dispatch_soon,
         )
         self._maintenance = self._open_maintenance()
-        self._planners: tuple[Planner, ...] = (
-            SchedulePlanner(machine, sequencer=self._sequencer, clock=self._clock),
-        )
+        self.reads = BodyReads(machine, _load_nothing)
+        self._planners = self._open_planners()
         self._proposals = Proposals(
             driver,
             backlog=self._backlog,
@@ -263,10 +265,10 @@ class Replica:
         """Answer *query* from a state that is new enough for *consistency* and *min_index*.
 
         Raises:
-            QuorateError: as `wait_readable`.
+            QuorateError: as `wait_readable` and `read_now`.
         """
         await self.wait_readable(consistency, min_index, timeout_seconds)
-        return self.read_now(query)
+        return await self.read_now(query, timeout_seconds)
 
     async def wait_readable(
         self, consistency: Consistency, min_index: int, timeout_seconds: float
@@ -289,10 +291,12 @@ class Replica:
                 index = max(index, await self._read_index.index(deadline))
             await self._applied_waiters.wait(index, deadline)
 
-    def read_now(self, query: Query[A]) -> Answered[A]:
-        """Answer *query* from this node's state as it is."""
+    async def read_now(
+        self, query: Query[A], timeout_seconds: float = PROPOSE_TIMEOUT_SECONDS
+    ) -> Answered[A]:
+        """Answer *query* from this node's state as it is. Raises as `BodyReads.answer`."""
         return Answered(
-            self.machine.answer(query),
+            await self.reads.answer(query, timeout_seconds),
             self._engine.applied_index,
             self._engine.term,
             self._view.staleness_seconds(),
@@ -537,6 +541,13 @@ class Replica:
             key_retention_ms=round(self.settings.idempotency_seconds * 1000),
         )
 
+    def _open_planners(self) -> tuple[Planner, ...]:
+        machine, sequencer = self.machine, self._sequencer
+        return (
+            SchedulePlanner(machine, sequencer=sequencer, clock=self._clock),
+            MatchPlanner(machine, sequencer=sequencer, reads=self.reads, on_failure=self.failed),
+        )
+
     def _snapshot_installed(self, place: SnapshotPoint) -> None:
         """Fail sent proposals, whose outcome is now unknown, and let event readers catch up."""
         self._applied_term = max(self._applied_term, place.term)
@@ -575,6 +586,10 @@ def _open_sequencer(
         memory_bytes_max=settings.memory_bytes_max,
         dispatch=dispatch,
     )
+
+
+async def _load_nothing(_bodies: object, **_limits: float) -> dict[Stored, bytes]:
+    return {}
 
 
 def _open_backlog(settings: ReplicaSettings) -> Backlog:

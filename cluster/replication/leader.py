@@ -55,6 +55,7 @@ class Duty(IntEnum):
     TIMERS = 1
     MAINTENANCE = 2
     SCHEDULES = 3
+    MATCHES = 5
 
 
 class Planner(Protocol):

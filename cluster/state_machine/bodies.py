@@ -5,7 +5,9 @@ This differs between nodes, so it is never hashed, and no rule may depend on it.
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.payloads import Stored
+from collections.abc import Mapping
+
+from quorate.cluster.state_machine.payloads import Joined, Stored
 
 
 class Bodies:
@@ -36,3 +38,31 @@ class BodiesMissing(Exception):
     def __init__(self, bodies: tuple[Stored, ...]) -> None:
         super().__init__(bodies)
         self.bodies = bodies
+
+
+class Reader:
+    """The bodies that one query has read or missed."""
+
+    def __init__(self, bodies: Bodies, loaded: Mapping[Stored, bytes]) -> None:
+        self.size = 0  # Of the missing bodies too, so it does not depend on what is in memory.
+        self.missing: list[Stored] = []
+        self._bodies = bodies
+        self._loaded = loaded
+        self._contents: dict[Stored, bytes] = {}
+
+    def read(self, payload: bytes | Stored | Joined) -> bytes:
+        """The content. A missing body reads as empty, so that the query finds all that it needs."""
+        if isinstance(payload, bytes):
+            return payload
+        if isinstance(payload, Joined):
+            return b"".join(map(self.read, payload.parts))
+        if payload not in self._contents:
+            self._contents[payload] = self._find(payload)
+        return self._contents[payload]
+
+    def _find(self, stored: Stored) -> bytes:
+        self.size += stored.size
+        content = self._loaded[stored] if stored in self._loaded else self._bodies.get(stored)
+        if content is None:
+            self.missing.append(stored)
+        return content or b""

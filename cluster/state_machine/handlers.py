@@ -9,6 +9,7 @@ import quorate.cluster.state_machine.flow_control.queries
 import quorate.cluster.state_machine.general_commands
 import quorate.cluster.state_machine.operations.bulk_operations
 import quorate.cluster.state_machine.operations.queries
+import quorate.cluster.state_machine.operations.text_matches
 import quorate.cluster.state_machine.output.appending
 import quorate.cluster.state_machine.output.queries
 import quorate.cluster.state_machine.owners.disowning

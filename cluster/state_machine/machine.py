@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
+from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.cluster.state_machine import calendar, timers
@@ -31,6 +32,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.memory.freeing import free_gradually
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.ready_tasks import RENEWED_FROM
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
@@ -40,6 +42,7 @@ from quorate.cluster.state_machine.state import State
 
 A = TypeVar("A")
 
+NOTHING_LOADED: Mapping[Stored, bytes] = MappingProxyType({})
 HASH_BYTES = 16
 TERMS_FROM = 4  # The first state machine version that records where terms start.
 TERMS_MAX = 256  # For how many terms it does so.
@@ -193,9 +196,13 @@ class StateMachine:
         state.ring.extend(state.events)
         return Applied(tuple(replies), tuple(state.events))
 
-    def answer(self, query: Query[A]) -> A:
-        """Answer *query* from the current state, without changing it."""
-        answer: A = QUERIES[type(query)].handler(self.state, query)
+    def answer(self, query: Query[A], loaded: Mapping[Stored, bytes] = NOTHING_LOADED) -> A:
+        """Answer *query* from the current state, without changing it.
+
+        Raises:
+            BodiesMissing: the answer needs bodies that are neither in *loaded* nor in memory.
+        """
+        answer: A = self.state.answer(QUERIES[type(query)].handler, query, loaded)
         return answer
 
     def next_deadline(self) -> Deadline:

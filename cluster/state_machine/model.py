@@ -11,6 +11,7 @@ from enum import StrEnum
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from quorate.cluster.state_machine.payloads import Body
 from quorate.cluster.state_machine.step_values import StepPage
 
 # The maximum number of slots per worker. It is low enough that a single log entry can process all
@@ -73,6 +74,7 @@ LOST: Final = WorkerStatus.LOST
 # The number of the failed attempt, its lease token, the description of the exception, and the
 # version of the code that raised it.
 RaisedException = tuple[int, int, bytes, str | None]
+KeptException = tuple[int, int, Body, str | None]  # The same in the state.
 
 
 # The order of waiting tasks. Tasks with a higher priority go first, and tasks with the same
@@ -116,6 +118,14 @@ def due_key(ms: int, number: int) -> int:
 def due_ms(key: int) -> int:
     """The time in a `due_key`."""
     return key >> _NUMBER_BITS
+
+
+class HeldLease(NamedTuple):
+    """A lease without its task's bodies."""
+
+    task_id: str
+    token: int
+    cancel_requested: bool
 
 
 class Lease(NamedTuple):

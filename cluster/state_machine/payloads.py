@@ -1,16 +1,17 @@
-"""The only code that reads the bytes of a stored payload: a task's data, result or progress.
+"""Payloads: the forms in which the state keeps data, results and other bodies.
 
-All other modules only store payloads, drop them and pass them to these functions, which
-`tests/test_architecture.py` checks. Snapshots copy them as they are held.
+All other modules only store payloads, drop them, and pass them to these functions or to
+`State.read`, which `tests/test_architecture.py` checks. A reference may be copied freely.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any, Final, NamedTuple, TypeAlias, overload
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgpack
 from mypy_extensions import mypyc_attr
@@ -72,7 +73,7 @@ class Joined:
         return isinstance(other, Joined) and self.parts == other.parts
 
     def __hash__(self) -> int:
-        return hash(self.parts)
+        return size_of(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Joined, (self.parts,)
@@ -81,6 +82,7 @@ class Joined:
         return f"Joined{self.parts!r}"
 
 
+Body: TypeAlias = bytes | Stored
 Payload: TypeAlias = bytes | Stored | Joined
 
 
@@ -100,18 +102,28 @@ def size_of(payload: Payload | None) -> int:
     return sum([size_of(part) for part in payload.parts])
 
 
-def is_same(stored: bytes | None, given: bytes) -> bool:
-    """Whether a command repeats a stored payload."""
-    return stored == given
+def is_inline(payload: Payload | None) -> bool:
+    """Whether the state itself has all of the payload, if there is one."""
+    return payload is None or isinstance(payload, bytes)
 
 
-@overload
-def read(payload: bytes) -> bytes: ...
-@overload
-def read(payload: bytes | None) -> bytes | None: ...
-def read(payload: bytes | None) -> bytes | None:
-    """The bytes for a record that leaves the state machine, such as a lease or a view."""
-    return payload
+def inline_size(payload: Payload | None) -> int:
+    """The length of an inline payload; 0 for any other."""
+    return len(payload) if isinstance(payload, bytes) else 0
+
+
+def is_same(kept: Payload | None, given: bytes) -> bool:
+    """Whether a command repeats a payload. This reads no body."""
+    if isinstance(kept, Stored):
+        return kept.size == len(given) and kept.digest == digest_of(given)
+    if not isinstance(kept, Joined):
+        return kept == given
+    end = 0
+    for part in kept.parts:
+        begin, end = end, end + size_of(part)
+        if not is_same(part, given[begin:end]):
+            return False
+    return end == len(given)
 
 
 def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
@@ -119,15 +131,29 @@ def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
     return json.dumps(members, ensure_ascii=False, separators=(",", ":")).encode(), JSON
 
 
-def nested(
-    members: dict[str, Any], name: str, payload: bytes | None, content_type: str | None
-) -> tuple[bytes, str]:
-    """Like `of_members`, with a last member whose value is *payload*. That is not decoded."""
+def around(
+    members: dict[str, Any], name: str, payload: Body | None, content_type: str | None
+) -> tuple[bytes, bytes, str]:
+    """Like `of_members`, with a last member whose value is *payload*. That is not read.
+
+    Returns the bytes before *payload*, those after it, and the content type.
+    """
     if payload is None or content_type == JSON:
         outer, _ = of_members({**members, name: None})
-        return outer.removesuffix(b"null}") + (payload or b"null") + b"}", JSON
-    value = payload if content_type == MSGPACK else msgpack.packb(payload)
-    return msgpack.packb({**members, name: None})[:-1] + value, MSGPACK
+        return outer.removesuffix(b"null}"), b"}" if size_of(payload) else b"null}", JSON
+    before = msgpack.packb({**members, name: None})[:-1]
+    if content_type != MSGPACK:
+        before += b"\xc6" + size_of(payload).to_bytes(4, "big")  # The header of a binary value.
+    return before, b"", MSGPACK
+
+
+def joined(
+    before: bytes, middle: Body | None, after: bytes, store: Callable[[bytes], Body]
+) -> Payload:
+    """One payload of three parts. *store* is `State.store`."""
+    if isinstance(middle, Stored):
+        return Joined((store(before), middle, after))
+    return store(before + (middle or b"") + after)
 
 
 def contains(payload: bytes, content_type: str | None, text: str) -> bool:
@@ -154,9 +180,9 @@ def contains(payload: bytes, content_type: str | None, text: str) -> bool:
     return _is_in_json(needle, in_json)
 
 
-def unpacked_bytes(payload: bytes | None, content_type: str | None, text: str) -> int:
+def unpacked_bytes(payload: bytes, content_type: str | None, text: str) -> int:
     """How many bytes `contains` has to unpack, which is much slower than searching them."""
-    if payload is None or content_type != MSGPACK:
+    if content_type != MSGPACK:
         return 0
     return len(payload) if _may_be_in(_needle(text), payload) else 0
 

@@ -18,6 +18,8 @@ A_co = TypeVar("A_co", covariant=True)
 Sees = Callable[[str], bool]
 
 EXAMINED_MAX = 5_000  # How many records one query may examine, whether they match or not.
+# A list ends with the record that takes its stored bodies beyond this size. No response is larger.
+READ_BYTES_MAX = 7 << 20
 
 
 @dataclass(frozen=True, slots=True)

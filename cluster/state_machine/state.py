@@ -8,16 +8,23 @@ specify what the derived data must contain. Features keep their records apart: s
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, TypeVar
 
-from quorate.cluster.state_machine import event_history
-from quorate.cluster.state_machine.bodies import Bodies
+from quorate.cluster.state_machine import event_history, payloads
+from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing, Reader
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
 from quorate.cluster.state_machine.new_task import TaskSpec
 from quorate.cluster.state_machine.parts import Parts
+from quorate.cluster.state_machine.payloads import (
+    INLINE_BYTES_MAX,
+    STORED_FROM,
+    Body,
+    Payload,
+    Stored,
+)
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
@@ -32,6 +39,7 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.records.workflows import Workflows
 from quorate.cluster.state_machine.sorted_records import Ordered
 
+Q = TypeVar("Q")
 R = TypeVar("R")
 
 
@@ -44,8 +52,10 @@ class State:
     """Tables, timers, counters and clocks. Times are milliseconds."""
 
     __slots__ = (
+        "_loaded",
         "_on_ended",
         "_on_opened",
+        "_reader",
         "actor",
         "bodies",
         "bytes_ended",
@@ -85,16 +95,16 @@ class State:
     )
 
     def __init__(self, parts: Parts, bodies: Bodies, *, lease_ms: int, heartbeat_ms: int) -> None:
-        self.bodies = bodies  # Not replicated.
+        self.bodies = bodies  # This and the next two are not replicated.
+        self._loaded: Mapping[Stored, bytes] | None = None  # Set during a query.
+        self._reader: Reader | None = None  # Set once that query has met a reference.
         self.parts = parts
         self.records = parts.new_records()
         self._on_opened, self._on_ended = parts.task_opened, parts.task_ended
         self.lease_ms = lease_ms
         self.heartbeat_ms = heartbeat_ms
         self.memory_bytes_max = UNBOUNDED_BYTES
-        # The memory that all stored data takes, as estimated by `records/sizes.py`.
-        # `memory/quota.py` limits it.
-        self.bytes_used = 0
+        self.bytes_used = 0  # As `records/sizes.py` estimates it. `memory/quota.py` limits it.
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
         self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
@@ -116,10 +126,8 @@ class State:
         self.flow = FlowControl()
         self.ready = Ready(self.flow)
         self.groups = WorkerGroups()
-        self.newest_number = 0  # These counters only increase.
-        self.newest_arrival = 0
-        self.newest_token = 0
-        self.newest_body = 0
+        # These counters only increase.
+        self.newest_number = self.newest_arrival = self.newest_token = self.newest_body = 0
 
         # The workers, keyed by worker number, with the earliest deadline first. Renewing a session
         # moves the worker to the end.
@@ -138,6 +146,42 @@ class State:
         """The records of the part that has declared this class."""
         found: R = self.records[records]
         return found
+
+    def store(self, content: bytes) -> Body:
+        """What the state keeps of a body that it has accepted: a reference, unless it is small."""
+        if len(content) <= INLINE_BYTES_MAX or self.machine_version < STORED_FROM:
+            return content
+        self.newest_body += 1
+        stored = Stored(self.newest_body, len(content), payloads.digest_of(content))
+        self.bodies.add(stored, content)
+        return stored
+
+    def answer(
+        self, handler: Callable[[State, Q], R], query: Q, loaded: Mapping[Stored, bytes]
+    ) -> R:
+        """Call *handler*, and let it read bodies: see `StateMachine.answer`."""
+        self._loaded = loaded
+        try:
+            answer = handler(self, query)
+        finally:
+            reader = self._reader
+            self._loaded = self._reader = None
+        if reader is not None and reader.missing:
+            raise BodiesMissing(tuple(reader.missing))
+        return answer
+
+    def read(self, payload: Payload) -> bytes:
+        """The content of *payload*, for a view or a search: see `Reader.read`."""
+        if isinstance(payload, bytes):
+            return payload
+        if self._reader is None:
+            assert self._loaded is not None, "only a query may read a stored body"
+            self._reader = Reader(self.bodies, self._loaded)
+        return self._reader.read(payload)
+
+    def has_read(self, size: int) -> bool:
+        """Whether the stored bodies that the current query needs have more than *size* bytes."""
+        return self._reader is not None and self._reader.size > size
 
     def namespace(self, namespace: str) -> Namespace:
         """The namespace's data. An unknown namespace gets a temporary empty record."""

@@ -35,6 +35,8 @@ Version 3:
 
 Version 4:
 - Snapshots have format 3 (`snapshot/format.py`).
+- Large bodies are kept outside the state, and no entry reads them (`payloads.py`). The reply to an
+  `Offer` has none, and the leader searches them for bulk actions (`text_matches.py`).
 - The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 - The state records where recent terms start (`State.term_starts`).
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,

@@ -16,6 +16,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
+from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -35,7 +36,7 @@ from quorate.cluster.state_machine.scope import (
     UsesTask,
     UsesWorker,
 )
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.listings import Read, visible_counts, visible_page
@@ -160,7 +161,7 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
     Raises:
         Problem: 404.
     """
-    task = await _find(replica, GetTask(task_id))
+    task = await _find(replica, GetStatus(task_id))
     if task is None or not caller.may_use(task.queue):
         raise unknown_task(task_id)
 
@@ -210,7 +211,12 @@ async def answer(
         limited = replace(limited, sees=caller.may_use)
     if Hides.CURSORS in declared.hides:
         return await visible_page(read, limited, reading)
-    answered = await read(limited, reading)
+    try:
+        answered = await read(limited, reading)
+    except BodyUnavailable:
+        if Hides.ANSWER in declared.hides:  # The error must not tell of a hidden task.
+            await check_task(replica, caller, limited.task_id)
+        raise
     return replace(answered, value=shown(caller, query, answered.value))
 
 

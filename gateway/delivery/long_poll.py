@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -32,11 +31,12 @@ from weakref import WeakValueDictionary
 from quorate.cluster.errors import NoQuorum, NotCommitted, OutcomeUnknown, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Committed
-from quorate.cluster.state_machine.model import Lease, WorkerStatus
+from quorate.cluster.state_machine.model import HeldLease, Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
-from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Release
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
+from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.leases import leases_fitting
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.schema.outcomes import accepted, after_step
@@ -55,6 +55,8 @@ REMEMBERED_MAX = 10_000
 _DRAWN_BITS = 15
 
 
+_Leases = tuple[HeldLease | Lease, ...]
+Granted = Committed[_Leases]  # The leases of a poll, before their bodies are read.
 Given = Committed[tuple[Lease, ...]]
 
 
@@ -128,8 +130,7 @@ class Polls:
             status = self._replica.status()
             return Committed((), status.applied_index, status.term)
         try:
-            given = await self._in_turn(worker_id, wanted, until, timeout_seconds)
-            return self._fitting(worker_id, given)
+            return await self._in_turn(worker_id, wanted, until, timeout_seconds)
         finally:
             turn.release()
 
@@ -144,22 +145,27 @@ class Polls:
         if not await self._cleanups.finished(worker_id, timeout_seconds=seconds):
             raise NoQuorum("the worker's previous lease request could not be closed in time")
         if again := await self._answered_before(worker_id, wanted.request_id, seconds):
-            return again
+            return await self._fitting(worker_id, again)
         if unseen := await self._unseen(worker_id, wanted, seconds):
-            return unseen
+            return await self._fitting(worker_id, unseen)
         poll = await self._next_poll(worker_id, wanted.slots, seconds)
         with self._notifier.worker_leasing(worker_id) as wakeup:
             self._running[worker_id] = (wanted.request_id, wakeup)
             try:
-                given = await self._run(poll, wakeup, until)
+                granted = await self._run(poll, wakeup, until)
             finally:
                 del self._running[worker_id]
+        try:
+            given = await self._fitting(worker_id, granted)
+        except asyncio.CancelledError:  # The client has gone while the bodies were loading.
+            self._cleanups.start(worker_id, self._release_all(worker_id, granted.reply))
+            raise
         tokens = frozenset(lease.token for lease in given.reply)
         self._remember(worker_id, Known(wanted.request_id, tokens))
         return given
 
-    async def _run(self, poll: Poll, wakeup: Wakeup, until: float) -> Given:
-        closing: asyncio.Task[Given] | None = None
+    async def _run(self, poll: Poll, wakeup: Wakeup, until: float) -> Granted:
+        closing: asyncio.Task[Granted] | None = None
         try:
             # Suspects are leased at the end of a log entry, so the offer must outlast its entry.
             if asyncio.get_running_loop().time() < until or self._replica.machine.has_suspects:
@@ -199,7 +205,7 @@ class Polls:
             except QuorateError as error:  # Harmless: sessions do not expire without a leader.
                 _log.info("heartbeat for worker %s failed: %s", worker_id, error)
 
-    async def _close(self, poll: Poll) -> Given:
+    async def _close(self, poll: Poll) -> Granted:
         """Close the poll, and return all leases made under it.
 
         Raises:
@@ -219,7 +225,7 @@ class Polls:
                 raise withdrawn
         return taken
 
-    async def _offer(self, offer: Offer, seconds: float) -> Given:
+    async def _offer(self, offer: Offer, seconds: float) -> Granted:
         offered = accepted(await self._replica.propose(offer, timeout_seconds=seconds))
         return Committed(offered.reply.leases, offered.index, offered.term)
 
@@ -232,28 +238,28 @@ class Polls:
                 "worker_lost", f"the session of worker {worker_id} has ended: register again"
             )
         epoch = (answered.index << _DRAWN_BITS | random_bits(_DRAWN_BITS)) << 1
-        held = self._replica.machine.answer(WorkerLeases(worker_id))
+        held = self._replica.machine.answer(HeldLeases(worker_id))
         return Poll(worker_id, epoch, slots, held[-1].token if held else 0, seconds)
 
     async def _answered_before(
         self, worker_id: str, request_id: str | None, seconds: float
-    ) -> Given | None:
+    ) -> Granted | None:
         """Return the leases of an earlier request with this id that are still valid, or None."""
         known = self._remembered.get(worker_id)
         if known is None or request_id is None or known.request_id != request_id:
             return None
-        answered = await self._replica.read(WorkerLeases(worker_id), timeout_seconds=seconds)
+        answered = await self._replica.read(HeldLeases(worker_id), timeout_seconds=seconds)
         leases = tuple(lease for lease in answered.value if lease.token in known.tokens)
         return Committed(leases, answered.index, answered.term) if leases else None
 
-    async def _unseen(self, worker_id: str, wanted: PollRequest, seconds: float) -> Given | None:
+    async def _unseen(self, worker_id: str, wanted: PollRequest, seconds: float) -> Granted | None:
         """Return the leases that the worker has but did not list in its request, or None."""
         if wanted.lease_tokens is None:
             return None
         named = frozenset(wanted.lease_tokens)
 
-        def unseen() -> tuple[Lease, ...]:
-            held = self._replica.machine.answer(WorkerLeases(worker_id))
+        def unseen() -> _Leases:
+            held = self._replica.machine.answer(HeldLeases(worker_id))
             return tuple(lease for lease in held if lease.token not in named)[: wanted.slots]
 
         heartbeat = Heartbeat(worker_id, wanted.lease_tokens, self._replica.node_id)
@@ -267,12 +273,19 @@ class Polls:
         leases = unseen()
         return replace(ended, reply=leases) if leases else None
 
-    def _fitting(self, worker_id: str, given: Given) -> Given:
-        """The leases that fit into one response; the others are released at once."""
-        count = leases_fitting(given.reply, ANSWER_BYTES_MAX)
-        if count < len(given.reply):
-            self._cleanups.start(worker_id, self._release_all(worker_id, given.reply[count:]))
-        return replace(given, reply=given.reply[:count])
+    async def _fitting(self, worker_id: str, granted: Granted) -> Given:
+        """The leases that fit into one response, with their bodies; the others are released."""
+        left = {lease.token: lease for lease in granted.reply}
+        leases: tuple[Lease, ...] = ()
+        if left:
+            query = WorkerLeases(worker_id, min(left) - 1, skips=lambda token: token not in left)
+            leases = await read_leases(self._replica, query)
+            leases = leases[: leases_fitting(leases, ANSWER_BYTES_MAX)]
+        for lease in leases:
+            del left[lease.token]
+        if left:
+            self._cleanups.start(worker_id, self._release_all(worker_id, tuple(left.values())))
+        return Committed(leases, granted.index, granted.term)
 
     def _remember(self, worker_id: str, known: Known) -> None:
         self._remembered[worker_id] = known
@@ -291,7 +304,7 @@ class Polls:
         wakeup.wake()
         return True
 
-    async def _give_back(self, poll: Poll, closing: asyncio.Task[Given] | None) -> None:
+    async def _give_back(self, poll: Poll, closing: asyncio.Task[Granted] | None) -> None:
         """Close an abandoned poll, and release its leases."""
         poll.timeout_seconds = PROPOSE_TIMEOUT_SECONDS  # No client waits any more.
         closed = None
@@ -303,15 +316,15 @@ class Polls:
             closed = closed or await until_committed(partial(self._close, poll), what)
             await self._release_all(poll.worker_id, closed.reply or self._left_by(poll))
 
-    def _left_by(self, poll: Poll) -> tuple[Lease, ...]:
+    def _left_by(self, poll: Poll) -> _Leases:
         """The leases of a poll that was closed by a command whose reply is lost."""
         machine = self._replica.machine
         worker = machine.answer(GetWorker(poll.worker_id))
         if not poll.is_open or worker is None or worker.epoch != poll.withdrawal().epoch:
             return ()  # They may belong to another poll. The worker's heartbeats sort that out.
-        return machine.answer(WorkerLeases(poll.worker_id, above=poll.held_token))
+        return machine.answer(HeldLeases(poll.worker_id, above=poll.held_token))
 
-    async def _release_all(self, worker_id: str, leases: Iterable[Lease]) -> None:
+    async def _release_all(self, worker_id: str, leases: _Leases) -> None:
         """Release leases that the worker will not get."""
         releases = [Release(lease.task_id, lease.token) for lease in leases]
         await until_committed(

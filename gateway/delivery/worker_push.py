@@ -29,9 +29,10 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.model import Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer
-from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
+from quorate.cluster.state_machine.scheduling.queries import GetWorker, HeldLeases, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import AHEAD_FROM
 from quorate.gateway.delivery.cleanups import Cleanups, until_committed
+from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.schema.outcomes import accepted
@@ -63,12 +64,14 @@ class Pusher:
     """Tracks which leases one worker knows about, and pushes changes to that worker."""
 
     def __init__(self, replica: Replica, worker_id: str, outbox: Outbox) -> None:
+        self._replica = replica
         self._machine = replica.machine
         self._worker_id = worker_id
         self._outbox = outbox
         self._woken = asyncio.Event()
         self._known: dict[int, None] = {}  # Tokens of the leases that the worker knows.
         self._newest_token = 0  # The newest token among the leases read so far.
+        self._granted_token = 0  # The newest token that the worker was granted.
         self._is_behind = True  # If true, `_known` must be compared with the state again.
         self._cancel: list[str] = []
         self._lost: list[int] = []
@@ -90,6 +93,7 @@ class Pusher:
         """Handle an event of the worker (`notifier.Subscriber`)."""
         kind = event.kind
         if kind == "leased":
+            self._granted_token = event.lease_token or 0
             self._woken.set()
             return
         if kind in _ENDED_BY_WORKER:  # It need not be told.
@@ -138,13 +142,20 @@ class Pusher:
             self._compare()
         if self._gone is not None:
             return
-        leases = self._machine.answer(WorkerLeases(self._worker_id, above=self._newest_token))
-        fresh = [lease for lease in leases if lease.token not in self._known]
-        if leases:
+        query = WorkerLeases(
+            self._worker_id, self._newest_token, skips=self._is_known, bytes_max=LEASED_BYTES_AIMED
+        )
+        # The leases are current, and become known before the next event can end one of them.
+        if leases := await read_leases(self._replica, query):
             self._newest_token = leases[-1].token
-            self._known |= dict.fromkeys(lease.token for lease in fresh)
-            await self._send_leases(fresh)
+            self._known |= dict.fromkeys(lease.token for lease in leases)
+            if self._newest_token < self._granted_token:  # One read has a limited size.
+                self._woken.set()
+            await self._send_leases(list(leases))
         self._send_orders()
+
+    def _is_known(self, token: int) -> bool:
+        return token in self._known  # `restate` may replace the table while bodies load.
 
     def _compare(self) -> None:
         """Find which of the worker's known leases are lost, and which tasks it must cancel.
@@ -156,7 +167,7 @@ class Pusher:
             self._gone = Refusal.WORKER_UNKNOWN if worker is None else Refusal.WORKER_LOST
             return
         current = {
-            lease.token: lease for lease in self._machine.answer(WorkerLeases(self._worker_id))
+            lease.token: lease for lease in self._machine.answer(HeldLeases(self._worker_id))
         }
         self._lost += [token for token in self._known if token not in current]
         self._known = {token: None for token in self._known if token in current}
@@ -164,7 +175,7 @@ class Pusher:
             current[token].task_id for token in self._known if current[token].cancel_requested
         ]
         self._is_draining = worker.status is WorkerStatus.DRAINING
-        self._newest_token = 0
+        self._newest_token, self._granted_token = 0, max(current, default=0)
 
     async def _send_leases(self, leases: list[Lease]) -> None:
         for part in _parts(leases):

@@ -7,7 +7,7 @@ from typing import TypedDict
 
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import RetryDead
-from quorate.cluster.state_machine.searches.queries import GetTask, ListDead
+from quorate.cluster.state_machine.searches.queries import GetStatus, ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead, Retry
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import searches
@@ -81,7 +81,7 @@ async def list_dead_letters(
 )
 async def retry_dead_letter(call: Call, task_id: str) -> Reply[MovedTaskResponse]:
     """Retry a dead letter."""
-    task = (await call.service.read(GetTask(task_id), FRESH)).value
+    task = (await call.service.read(GetStatus(task_id), FRESH)).value
     if task is not None and task.status is not TaskStatus.FAILED:
         raise Problem("not_retryable", f"task {task_id} is {task.status}, not a dead letter")
     return await moved(call, Retry(task_id))

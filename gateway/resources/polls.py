@@ -8,6 +8,7 @@ from typing import NamedTuple, TypeVar
 
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.schema import field_types, queries
 from quorate.gateway.schema.field_types import Check
@@ -72,7 +73,7 @@ async def read_news(
         while answered.value is not None and not is_news(answered.value):
             if service.is_stopping or service.now() >= until:
                 break
-            async with service.while_visible(query, unknown_task(task_id)):
+            async with service.while_visible(GetStatus(task_id), unknown_task(task_id)):
                 if not await wakeup.wait(until):
                     break
             since = Reading(Consistency.STALE, max(answered.index, wakeup.index))

@@ -14,6 +14,7 @@ from typing import Any, cast
 import msgspec
 
 from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.step_values import STEPS_FROM, StepCursor, StepPage
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
@@ -104,7 +105,11 @@ def _outcome(
     if isinstance(result.reply, Refused):
         return problems.of_refusal(result.reply, write_headers(result))
     machine = service.replica.machine
-    page = machine.answer(GetSteps(command.task_id, cast("StepCursor | None", command.cursor), 1))
+    cursor = cast("StepCursor | None", command.cursor)
+    try:
+        page = machine.answer(GetSteps(command.task_id, cursor, 1))
+    except BodiesMissing:
+        page = None
     if page is None or not _is_small(page, command.steps[0]):
         return partial(page_after_adding, command, result.index)
     return packed_reply(number, 200, pack(shown_page(page)), machine.applied_index)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Iterable, Iterator
+from collections.abc import Awaitable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 from multidict import CIMultiDict
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
@@ -243,8 +243,7 @@ async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[
     except Problem as problem:
         if problem.code != Refusal.ID_CONFLICT:
             raise
-        existing = [(await service.read(GetTask(new.id), STALE)).value for new in tasks]
-        as_known = await run_on_thread(_as_known, tasks, existing)
+        as_known = await _as_known(service, tasks)
         if as_known == tasks:
             raise
     return await service.propose(Submit(as_known))
@@ -257,26 +256,34 @@ class _Data(NamedTuple):
     content_type: str
 
 
-def _as_known(tasks: Iterable[NewTask], existing: Iterable[TaskView | None]) -> tuple[NewTask, ...]:
+async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTask, ...]:
     """Return *tasks*, giving each resubmitted task the payload bytes of its first submission.
 
     The state machine compares bytes, but JSON and msgpack write the same data differently. So a
     task gets the bytes of an earlier task that has the same id and equal data. The earlier task can
-    be in *existing* or in this batch.
+    be in the cluster or in this batch. At the first real conflict, *tasks* are returned unchanged,
+    so that a small request cannot make the node read many large tasks.
     """
-    first = {
-        view.id: _Data(view.payload, view.content_type) for view in existing if view is not None
-    }
-    return tuple(_as_first(new, first) for new in tasks)
+    first: dict[str, _Data] = {}
+    repeated = []
+    for new in tasks:
+        own = _Data(new.payload, new.spec.content_type)
+        if new.id not in first:
+            view = (await service.read(GetTask(new.id), STALE)).value
+            first[new.id] = own if view is None else _Data(view.payload, view.content_type)
+        data = first[new.id]
+        if data != own and not await run_on_thread(_are_equal, data, own):
+            if new.idempotency is None:  # A known key makes the cluster ignore the id.
+                return tasks
+            del first[new.id]
+            data = own
+        spec = new.spec._replace(content_type=data.content_type)
+        repeated.append(new if data == own else new._replace(payload=data.payload, spec=spec))
+    return tuple(repeated)
 
 
-def _as_first(new: NewTask, first: dict[str, _Data]) -> NewTask:
-    own = _Data(new.payload, new.spec.content_type)
-    data = first.setdefault(new.id, own)
-    if data == own or not is_same(decode_stored(*data), decode_stored(*own)):
-        return new
-    spec = new.spec._replace(content_type=data.content_type)
-    return new._replace(payload=data.payload, spec=spec)
+def _are_equal(one: _Data, other: _Data) -> bool:
+    return is_same(decode_stored(*one), decode_stored(*other))
 
 
 # One task.
@@ -445,16 +452,16 @@ async def task_after(call: Call, index: int, task_id: str) -> TaskView | None:
 async def _task_when_ended(
     call: Call, task_id: str, wait_seconds: float, reading: Reading
 ) -> Answered[TaskView | None]:
+    if wait_seconds == 0:
+        return await call.service.read(GetTask(task_id), reading)
     until = asyncio.get_running_loop().time() + wait_seconds
     with call.service.notifier.task_ending(task_id) as wakeup:
-        answered = await call.service.read(GetTask(task_id), reading)
-        if wait_seconds == 0 or answered.value is None or answered.value.status.is_final:
-            return answered
-        async with call.service.while_visible(GetTask(task_id), unknown_task(task_id)):
-            await wakeup.wait(until)
-        # Read the task again even after a timeout, so that the response shows the current progress.
+        first = await call.service.read(GetStatus(task_id), reading)  # A waiter holds no bodies.
+        if first.value is not None and not first.value.status.is_final:
+            async with call.service.while_visible(GetStatus(task_id), unknown_task(task_id)):
+                await wakeup.wait(until)
         # The first read was as fresh as requested, and this one is at least as new.
-        since = Reading(Consistency.STALE, max(answered.index, wakeup.index))
+        since = Reading(Consistency.STALE, max(first.index, wakeup.index))
         return await call.service.read(GetTask(task_id), since)
 
 

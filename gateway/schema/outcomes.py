@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeVar
 
-from quorate.cluster.errors import NotCaughtUp, NotCommitted, OutcomeUnknown
+from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted, OutcomeUnknown
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Refused
 from quorate.gateway.schema.problems import Problem, of_refusal
@@ -54,7 +54,7 @@ def after_step(done: str) -> Iterator[None]:
     """
     try:
         yield
-    except (NotCommitted, NotCaughtUp) as error:
+    except (NotCommitted, NotCaughtUp, BodyUnavailable) as error:
         raise OutcomeUnknown(f"{done}, but then: {error}") from error
 
 

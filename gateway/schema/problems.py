@@ -14,6 +14,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from quorate.cluster.errors import (
+    BodyUnavailable,
     ChangeRefused,
     EntriesGone,
     MemberUnknown,
@@ -94,6 +95,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "connections_full": ProblemType(503, "Too many clients; the request was not executed"),
     "no_quorum": ProblemType(503, "The cluster has no quorum; the request was not executed"),
     "not_caught_up": ProblemType(503, "This node has not applied the requested index yet"),
+    "body_unavailable": ProblemType(503, "The data or result of a task cannot be read"),
     "outcome_unknown": ProblemType(
         504, "The request may have been executed; repeat it with the same id"
     ),
@@ -201,6 +203,8 @@ def of_error(error: QuorateError) -> Problem:
         return Problem("outcome_unknown", str(error))
     if isinstance(error, NotCaughtUp):
         return Problem("not_caught_up", str(error))
+    if isinstance(error, BodyUnavailable):
+        return Problem("body_unavailable", str(error))
     if isinstance(error, MemberUnknown):
         return Problem("member_unknown", str(error))
     if isinstance(error, ChangeRefused):

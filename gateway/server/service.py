@@ -261,7 +261,10 @@ class Service:
         return await self._read(current_caller(), query, Reading(Consistency.STALE, index))
 
     def while_visible(self, query: Query[A], hidden: Problem) -> AbstractAsyncContextManager[None]:
-        """Like `while_allowed`; also raise *hidden* if the record of *query* becomes hidden."""
+        """Like `while_allowed`; also raise *hidden* if the record of *query* becomes hidden.
+
+        The query must need no bodies.
+        """
         if current_caller() is None:
             return nullcontext()
 
@@ -291,4 +294,4 @@ class Service:
         replica = self.replica
         await replica.wait_readable(reading.consistency, reading.min_index, self.timeout_seconds)
         await time_slices.next_step()
-        return replica.read_now(query)
+        return await replica.read_now(query, self.timeout_seconds)

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX, StepKind
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskEnded
@@ -167,10 +168,10 @@ async def _submit(client: Client, machine: StateMachine, tasks: list[Task]) -> N
         await client.call("submit_batch", {"tasks": batch.tasks})
     for task in tasks:
         with suppress(TaskEnded):  # A handler need not read all its signals.
-            await _send_signals(client, task)
+            await _send_signals(client, machine, task)
 
 
-async def _send_signals(client: Client, task: Task) -> None:
+async def _send_signals(client: Client, machine: StateMachine, task: Task) -> None:
     """Send the task's signals again, because their senders will not."""
     own = steps_of(task)
     if own is None:
@@ -178,7 +179,8 @@ async def _send_signals(client: Client, task: Task) -> None:
     ids = {step: signal_id for signal_id, step in (own.signal_ids or {}).items()}
     for step in own.by_name.values():
         if step.kind is StepKind.SIGNAL:
-            stored, content_type, _, _ = step.outcome or StepOutcome()
+            body, content_type, _, _ = step.outcome or StepOutcome()
+            stored = machine.state.answer(State.read, body or b"", {})
             value: Any = decode_stored(stored, content_type) if stored and content_type else None
             name = step.name.removeprefix(SIGNAL_PREFIX).partition("#")[0]
             await client.signal(task.id, name, value, id=ids.get(step.name))

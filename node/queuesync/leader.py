@@ -15,11 +15,17 @@ from collections.abc import Callable
 
 from quorate.cluster.errors import QuorateError
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.model import Lease, WorkerStatus
+from quorate.cluster.state_machine.model import PROCESSING, Lease, WorkerStatus
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
-from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
+from quorate.cluster.state_machine.scheduling.queries import (
+    GetWorker,
+    HeldLeases,
+    ListWorkers,
+    WorkerLeases,
+)
 from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Fail
+from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.gateway.wire.ids import new_id
 
@@ -99,15 +105,15 @@ class RequestDispatcher:
         loop = asyncio.get_running_loop()
         newest = 0
         while self._leads() and self._is_active(worker_id):
-            for lease in self._replica.machine.answer(WorkerLeases(worker_id)):
-                if lease.token > newest:
-                    newest = lease.token
-                    await self._consider(lease)
+            for lease in await read_leases(self._replica, WorkerLeases(worker_id, newest)):
+                newest = lease.token
+                await self._consider(lease)
             await wakeup.wait(loop.time() + LOOK_SECONDS)
 
     async def _consider(self, lease: Lease) -> None:
-        task = self._replica.machine.answer(GetTask(lease.task_id))
-        assert task is not None, "a leased task exists"
+        task = (await self._replica.read_now(GetTask(lease.task_id))).value
+        if task is None or task.status is not PROCESSING or task.lease_token != lease.token:
+            return  # The lease has ended while the task was read.
         if task.deliveries <= DELIVERIES_MAX:
             self._hand_out(lease, task)
             return
@@ -118,9 +124,7 @@ class RequestDispatcher:
         """Renew all leases of the session, including those that no thread has picked up yet."""
         while True:
             await asyncio.sleep(self._replica.settings.lease_seconds / 3)
-            tokens = [
-                lease.token for lease in self._replica.machine.answer(WorkerLeases(worker_id))
-            ]
+            tokens = [lease.token for lease in self._replica.machine.answer(HeldLeases(worker_id))]
             # Ignore a failure, because the next heartbeat may succeed.
             with contextlib.suppress(QuorateError):
                 await self._replica.propose(

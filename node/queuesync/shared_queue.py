@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from quorate.cluster.errors import NotCommitted, OutcomeUnknown
+from quorate.cluster.errors import BodyUnavailable, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.new_task import NewTask, Policy
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.node.config import Address as Place
@@ -113,17 +113,26 @@ class SharedQueue:
         clock = asyncio.get_running_loop()
         heard_at = clock.time()
         while not self._is_closed:
-            task = self._replica.machine.answer(GetTask(task_id))
+            task = self._replica.machine.answer(GetStatus(task_id))
             if task is None:
                 raise AskLater(f"request {task_id} was deleted before it was answered")
             if task.status.is_final:
-                return _answer_of(task)
+                return await self._outcome(task_id)
             await wakeup.wait(clock.time() + _LOOK_SECONDS)
             if self._replica.status().has_quorum:
                 heard_at = clock.time()
             elif clock.time() - heard_at > QUORUM_SECONDS:
                 raise AskLater(f"no leader for {QUORUM_SECONDS:g} s")
         raise AskLater("the coordinator is stopping")
+
+    async def _outcome(self, task_id: str) -> RequestOutcome:
+        try:
+            task = (await self._replica.read_now(GetTask(task_id))).value
+        except BodyUnavailable as error:
+            raise AskLater(str(error)) from None
+        if task is None or not task.status.is_final:
+            raise AskLater(f"request {task_id} was deleted while its answer was read")
+        return _answer_of(task)
 
     def _lease(self, lease: Lease, task: TaskView) -> None:
         request_id = lease.task_id

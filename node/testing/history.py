@@ -1,6 +1,6 @@
 """What has happened to the tasks of a test's cluster, including those that it no longer keeps.
 
-It only reads the state. Use `History` on the node's event loop.
+It changes nothing that is replicated. Use `History` on the node's event loop.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ from typing import Any, Generic, TypeVar, cast
 
 import msgpack
 
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED, RETRYING
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.gateway.client.errors import TaskFailed
@@ -64,6 +66,21 @@ class SubmittedTask(Mapping[str, Any], Generic[R]):
         return f"<{self.status} task {self['type']!r} with {self['data']!r}>"
 
 
+class _AllBodies(Bodies):
+    """Passes bodies on to the node, and keeps them even after their tasks are removed."""
+
+    def __init__(self, of_node: Bodies) -> None:
+        super().__init__()
+        self._of_node = of_node
+
+    def add(self, stored: Stored, content: bytes) -> None:
+        super().add(stored, content)
+        self._of_node.add(stored, content)
+
+    def unwritten(self, stored: Stored) -> bytes | None:
+        return self._of_node.unwritten(stored)
+
+
 class History:
     """Follows the cluster's events, as a `Subscriber`."""
 
@@ -72,6 +89,8 @@ class History:
         self.runs: Counter[str] = Counter()  # The leases of each task since it was last cleared.
         self.changes = 0  # How many tasks were submitted or leased.
         self._machine = machine
+        self._of_node = machine.state.bodies
+        machine.state.bodies = _AllBodies(self._of_node)
         self._tasks: list[Task] = []
         self._retried: dict[str, Task] = {}
         self._unreported: dict[str, Task] = {}  # Dead letters, oldest first.
@@ -101,6 +120,7 @@ class History:
         """Drop all tasks, so that their memory can be freed."""
         for each in (self._tasks, self._retried, self._unreported, self.raised):
             each.clear()
+        self._machine.state.bodies = self._of_node
 
     def retried(self) -> list[Task]:
         """Return the unfinished tasks that wait for a retry, or have waited for one."""
@@ -134,6 +154,6 @@ class History:
         return TaskFailed(await self._fields(task))
 
     async def _fields(self, task: Task) -> Mapping[str, Any]:
-        response = shown_task(task_view(self._machine.state, task))
+        response = shown_task(self._machine.state.answer(task_view, task, {}))
         fields: Mapping[str, Any] = msgpack.unpackb(await written(response, Format.MSGPACK))
         return fields

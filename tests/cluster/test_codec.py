@@ -36,6 +36,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
@@ -221,6 +222,7 @@ WRITTEN = {
     Restart("a", 1, b"c", "json", (("go", 2),)): (
         "972ea16101c40163a46a736f6e9192a2676f02a764656661756c74"
     ),
+    ReportMatches("o", (1,), (2,)): "9530a16f91019102a764656661756c74",
     Signal("a", "go", b"d", "json", "i"): "972fa161a2676fc40164a46a736f6ea169a764656661756c74",
     Cancel("a", force=True): "940aa161a764656661756c74c3",
     Retry("a", from_step="s#1"): "940ba161a764656661756c74a3732331",

@@ -160,8 +160,9 @@ class Worker(Client):
         return Offer(worker_id, epoch, self.slots, is_standing=True, ahead=ahead)
 
     async def _leases(self, worker_id: str, offered: Attempt) -> tuple[Lease, ...]:
-        if isinstance(offered.value, Offered) and offered.value.leases:
-            return offered.value.leases
+        granted = offered.value.leases if isinstance(offered.value, Offered) else ()
+        if whole := tuple(each for each in granted if isinstance(each, Lease)):  # Before version 4.
+            return whole
         asked = await self.read(WorkerLeases(worker_id))
         return asked.value if asked.outcome is Outcome.OK else ()
 

@@ -39,7 +39,7 @@ def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> R
     """
     need = sizes.KEY_BYTES * keys
     for new in tasks:
-        need += sizes.new_task_bytes(new)
+        need += sizes.new_task_bytes(new, state.machine_version)
     refused = claim_bytes(
         state, need + later, what="tasks to come need", cause=("no_memory_for_tasks",)
     )

@@ -161,16 +161,16 @@ def _meaning(operation: Operation) -> tuple[object, ...]:
 
 
 def next_step_ms(state: State) -> int | None:
-    """The current cluster time, if an operation is unfinished."""
-    return state.now.cluster_ms if state.of(Operations).open else None
+    """The current cluster time, if an operation can go on."""
+    operation = state.of(Operations).current
+    return None if operation is None or operation.awaits_matches else state.now.cluster_ms
 
 
 def advance(state: State) -> bool:
-    """Advance the oldest unfinished operation by one step. Return False if there is none."""
-    unfinished = state.of(Operations).open
-    if not unfinished:
+    """Advance the oldest unfinished operation by one step. Return False if none can go on."""
+    operation = state.of(Operations).current
+    if operation is None or operation.awaits_matches:
         return False
-    operation = next(iter(unfinished.values()))
     state.actor = operation.by
     if operation.filter is not None:
         filtered_actions.advance(state, operation, operation.filter)

@@ -9,13 +9,15 @@ individual request would be refused, the task is skipped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
+from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, retries, steps, transitions
@@ -51,9 +53,11 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     is_slow = state.machine_version >= SHORT_SEARCHES_FROM and (
         wanted.text is not None or wanted.error is not None or bool(wanted.meta)
     )
-    listing = state.namespace(operation.namespace).listing
-    search = listing.search_oldest_first if action.is_oldest_first else listing.search
-    for look in search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms)):
+    for candidate in candidates(state, operation, wanted):
+        look = _searched(state, operation, candidate, wanted.text)
+        if look is None:
+            operation.awaits_matches = True
+            break
         operation.cursor = look.cursor
         examined += (look.examined + look.surcharge) * _SEARCH_FACTOR if is_slow else look.examined
         if look.task is not None and is_meant(action, look.task, operation.end):
@@ -70,6 +74,32 @@ def advance(state: State, operation: Operation, wanted: TaskFilter) -> None:
     operation.total = operation.done
     units = len(found) + examined // EXAMINED_A_UNIT
     state.units_left = max(state.units_left - max(units - 1, 0), 1)
+
+
+def candidates(state: State, operation: Operation, wanted: TaskFilter) -> Iterator[Look]:
+    """The operation's search from its cursor on, with all filters but `text`."""
+    listing = state.namespace(operation.namespace).listing
+    is_oldest_first = ACTIONS[operation.kind].is_oldest_first
+    search = listing.search_oldest_first if is_oldest_first else listing.search
+    return search(operation.cursor, wanted.in_wall_time(state.calendar_offset_ms))
+
+
+def _searched(state: State, operation: Operation, look: Look, text: str | None) -> Look | None:
+    """Apply the filter `text`. None if the leader must first search the task's stored bodies."""
+    task = look.task
+    if text is None or task is None:
+        return look
+    if text_search.is_inline(task):
+        return text_search.searched(look, text, state.read)
+    error = None if task.run is None else task.run.error
+    work = text_search.WORK_MIN + len(error or "") // text_search.BYTES_A_LOOK
+    look = look._replace(examined=look.examined + work)
+    if task.number in operation.with_text or text_search.is_in_error(task, text):
+        return look
+    is_known = task.number in operation.without_text
+    if is_known or not is_meant(ACTIONS[operation.kind], task, operation.end):
+        return look._replace(task=None)
+    return None
 
 
 def is_meant(action: Action, task: Task, end: int) -> bool:

@@ -54,6 +54,11 @@ class Operation:
     # The filter's times are calendar time. `purge` and `retry_dead` operations have no filter.
     filter: TaskFilter | None = None
     by: str | None = None  # The user who requested the operation (see `Signed`).
+    # The numbers of the next tasks whose stored bodies have the filter's text, and of those whose
+    # bodies lack it. The leader reports them: see `text_matches.py`.
+    with_text: tuple[int, ...] = ()
+    without_text: tuple[int, ...] = ()
+    awaits_matches: bool = False  # Whether it has reached a task that is in neither list.
 
     @property
     def key(self) -> OperationKey:
@@ -75,6 +80,11 @@ class Operations:
         yield from self.finished.values()
         yield from self.open.values()
 
+    @property
+    def current(self) -> Operation | None:
+        """The oldest unfinished operation."""
+        return next(iter(self.open.values())) if self.open else None
+
     def find(self, namespace: str, operation_id: str) -> Operation | None:
         """The operation, if it is unfinished or finished recently."""
         key = (namespace, operation_id)
@@ -89,6 +99,7 @@ class Operations:
         """Mark an operation as finished. If `finished` gets too long, drop its oldest entry."""
         del self.open[operation.key]
         operation.finished_ms = now_ms
+        operation.with_text = operation.without_text = ()
         self.add(operation)
         if len(self.finished) > REMEMBERED_MAX:
             self.finished.popitem(last=False)

@@ -124,6 +124,7 @@ def _append(
         _note_sources(stream.sources, run, stream.end, names)
     stream.extend(new)
     stream.trim(min(size_max, size + max(0, left)))
+    stream.store_buffer(state.store)
     state.bytes_used += stream.memory - memory
     return Appended(len(new), stream.dropped - dropped)
 

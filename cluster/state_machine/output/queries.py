@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
-from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query
 from quorate.cluster.state_machine.records.sources import Source, Sources
+from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
@@ -77,7 +78,7 @@ def get_output(state: State, query: GetOutput) -> OutputPage | None:
         return page
     count = page.next.count
     missed = max(0, output.dropped - count)
-    values = () if missed else output.read(count, query.limit)
+    values = () if missed else _read(state, output, count, query.limit)
     if sources is not None and values:
         page = page._replace(sources=sources.read(count - output.dropped, len(values)))
     count += missed + len(values)
@@ -88,6 +89,19 @@ def get_output(state: State, query: GetOutput) -> OutputPage | None:
         values=values,
         missed=missed,
     )
+
+
+def _read(state: State, stream: Stream, number: int, limit: int) -> tuple[bytes, ...]:
+    """Like `Stream.read`, with the contents of stored values."""
+    values = []
+    for value in stream.read(number, limit):
+        if isinstance(value, bytes):
+            values.append(value)
+        elif state.has_read(READ_BYTES_MAX):  # Steps may have replaced most of each body.
+            break
+        else:
+            values.append(state.read(value.body)[value.begin : value.end])
+    return tuple(values)
 
 
 def _after_replacement(
@@ -126,4 +140,4 @@ def get_logs(state: State, query: GetLogs) -> Logs | None:
     logs = None if task.run is None else task.run.logs
     if logs is None:
         return Logs(task.spec.queue)
-    return Logs(task.spec.queue, logs.read(logs.dropped, len(logs)), logs.dropped)
+    return Logs(task.spec.queue, _read(state, logs, logs.dropped, len(logs)), logs.dropped)

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.cluster.state_machine import event_history, payloads
-from quorate.cluster.state_machine.model import FINAL, RaisedException
+from quorate.cluster.state_machine import event_history
+from quorate.cluster.state_machine.model import FINAL, KeptException
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_FIELDS_V3,
     SPEC_FIELDS_V3,
@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.new_task import (
     TaskSpec,
     TypeOptions,
 )
+from quorate.cluster.state_machine.payloads import INLINE_BYTES_MAX, STORED_FROM, Joined, Payload
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -30,6 +31,8 @@ from quorate.cluster.state_machine.records.workflows import SharedOutcome
 from quorate.cluster.state_machine.step_values import OPEN
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
+STORED_BYTES: Final = 190  # A reference to a body, with its numbers and its digest.
+JOINED_BYTES: Final = 110
 TEXT_BYTES: Final = 56  # Overhead of a string.
 PAIR_BYTES: Final = 64  # Size of a pair and of the reference to it in a tuple.
 
@@ -60,7 +63,7 @@ LIMITED_BYTES: Final = 2_000  # Additional size of a `TaskSpec` that has a tenan
 LEASE_BYTES: Final = 65
 OVERRUN_BYTES: Final = 600  # The record of a run that has timed out, with its index entries.
 PAUSE_BYTES: Final = 300  # The pause of a limit, with its index entries.
-STREAM_BYTES: Final = 400  # The record of a task's output or logs, without the values.
+STREAM_BYTES: Final = 530  # The record of a task's output or logs, without the values.
 STEPS_BYTES: Final = 680  # The record of a task's steps, with its first table.
 STEP_BYTES: Final = 290
 OUTCOME_BYTES: Final = 80
@@ -72,13 +75,22 @@ AWAITED_BYTES: Final = 40  # One name in a `Wait`.
 READER_BYTES: Final = 120
 NAME_BYTES: Final = 120  # One entry in a table of `Steps`, without its text.
 
-# A task with an empty payload and no optional fields.
-_PLAIN_BYTES: Final = TASK_BYTES + BLOB_BYTES
+
+def blob_bytes(blob: Payload | None) -> int:
+    """Size of a payload, such as a result. Of a stored body, only the reference counts."""
+    if isinstance(blob, bytes):
+        return BLOB_BYTES + len(blob)
+    if isinstance(blob, Joined):
+        return JOINED_BYTES + sum([blob_bytes(part) for part in blob.parts])
+    return 0 if blob is None else STORED_BYTES
 
 
-def blob_bytes(blob: bytes | None) -> int:
-    """Size of a payload, a result or a progress report."""
-    return 0 if blob is None else BLOB_BYTES + payloads.size_of(blob)
+def new_blob_bytes(content: bytes | None, version: int) -> int:
+    """The size that a command's body will have in a state of this *version*."""
+    if content is None:
+        return 0
+    is_inline = len(content) <= INLINE_BYTES_MAX or version < STORED_FROM  # As in `State.store`.
+    return BLOB_BYTES + len(content) if is_inline else STORED_BYTES
 
 
 def text_bytes(text: str | None) -> int:
@@ -94,7 +106,7 @@ def text_bytes(text: str | None) -> int:
 
 def task_bytes(task: Task) -> int:
     """Size of a task, excluding the records that it shares with other tasks."""
-    size = _PLAIN_BYTES + payloads.size_of(task.payload)
+    size = TASK_BYTES + blob_bytes(task.payload)
     if task.run_at_ms is not None or task.expires_at_ms is not None:
         size += TIMER_BYTES
     if task.extras is not None:
@@ -108,10 +120,10 @@ def task_bytes(task: Task) -> int:
     return size + run_bytes(task.run)
 
 
-def new_task_bytes(new: NewTask) -> int:
-    """The size that a submitted task will have once it is added."""
+def new_task_bytes(new: NewTask, version: int) -> int:
+    """The size that a submitted task will have in a state of this *version*."""
     _, payload, spec, delay_ms, run_at_ms, extras, _ = new
-    size = _PLAIN_BYTES + len(payload)
+    size = TASK_BYTES + new_blob_bytes(payload, version)
     if delay_ms > 0 or run_at_ms is not None or spec.policy.ttl_ms is not None:
         size += TIMER_BYTES
     if spec.schedule is not None:
@@ -152,7 +164,7 @@ def run_bytes(run: Run) -> int:
     """Size of the data about a task's runs."""
     size = RUN_BYTES + timeline_bytes(run.timeline)
     if run.result is not None:
-        size += BLOB_BYTES + payloads.size_of(run.result)
+        size += blob_bytes(run.result)
     if run.progress is not None:
         size += blob_bytes(run.progress)
     if run.unstarted_by:
@@ -193,16 +205,17 @@ def step_bytes(step: Step) -> int:
     """Size of a step, without an outcome that it shares."""
     size = STEP_BYTES + text_bytes(step.name) + text_bytes(step.task_id)
     if step.outcome is not None and not step.shared:
-        return size + _outcome_bytes(step.outcome)
+        return size + outcome_bytes(step.outcome)
     return size + DEPENDENCY_BYTES if step.status is OPEN and step.is_dependency else size
 
 
 def shared_bytes(shared: SharedOutcome) -> int:
     """Size of an outcome that several tasks have."""
-    return SHARED_BYTES + _outcome_bytes(shared.outcome)
+    return SHARED_BYTES + outcome_bytes(shared.outcome)
 
 
-def _outcome_bytes(outcome: StepOutcome) -> int:
+def outcome_bytes(outcome: StepOutcome) -> int:
+    """Size of what a step has ended with."""
     size = OUTCOME_BYTES + blob_bytes(outcome.result)
     return size + text_bytes(outcome.error) + blob_bytes(outcome.exception)
 
@@ -212,7 +225,7 @@ def stream_bytes(stream: Stream | None) -> int:
     return 0 if stream is None else STREAM_BYTES + stream.memory
 
 
-def exceptions_bytes(exceptions: tuple[RaisedException, ...]) -> int:
+def exceptions_bytes(exceptions: tuple[KeptException, ...]) -> int:
     """Size of the exceptions of a task's failed attempts."""
     return sum([EXCEPTION_BYTES + blob_bytes(description) for _, _, description, _ in exceptions])
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.payloads import Body
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
     OPEN,
@@ -28,10 +29,10 @@ _CANCELLED: Final = StepStatus.CANCELLED
 class StepOutcome(NamedTuple):
     """What a step has ended with."""
 
-    result: bytes | None = None
+    result: Body | None = None
     content_type: str | None = None
     error: str | None = None
-    exception: bytes | None = None
+    exception: Body | None = None
 
 
 def outcome_size(outcome: StepOutcome | None) -> int:

@@ -22,7 +22,6 @@ from quorate.cluster.state_machine.records.error_patterns import (
 )
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 PAGE_BITS: Final = 9  # A page covers 512 consecutive task numbers.
@@ -113,7 +112,8 @@ class Listing:
         """Find the tasks with numbers below *number* that match, newest first.
 
         Each step either applies the simple filters to the rest of one page, or applies the slower
-        `text` and `error` filters to one task. Do not change tasks during the iteration.
+        `error` filter to one task. Do not change tasks during the iteration. The caller must apply
+        the filter `text`, which reads bodies (`text_search.py`).
 
         The tasks of queues that *sees* rejects are not compared with the filters.
         """
@@ -186,18 +186,14 @@ class Listing:
 
 
 def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
-    """Check each task against the `text` and `error` filters, and yield a `Look` for each task."""
-    text, error = wanted.text, wanted.error
+    """Check each task against the `error` filter, and yield a `Look` for each task."""
+    error = wanted.error
     for task in tasks:
         work = surcharge = 0
         found: Task | None = task
         if error is not None:
             work, surcharge = PATTERN_WORK, surcharge_of_pattern(task)
             found = task if has_pattern(task, error) else None
-        if text is not None and found is not None:
-            work += work_of(task)
-            surcharge += surcharge_of_text(task, text)
-            found = task if has_text(task, text) else None
         yield Look(task.number, work, found, surcharge)
 
 

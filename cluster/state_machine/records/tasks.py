@@ -15,10 +15,11 @@ from quorate.cluster.state_machine.model import (
     PENDING,
     SCHEDULED,
     WAITING,
-    RaisedException,
+    KeptException,
     TaskStatus,
 )
 from quorate.cluster.state_machine.new_task import Extras, TaskSpec
+from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.workers import STEPS_TAG
@@ -219,9 +220,9 @@ class Run:
     # set, only workers that had no other task are counted.
     killed: int = 0
     cancel_requested: bool = False
-    progress: bytes | None = None
+    progress: Body | None = None
     progress_content_type: str | None = None
-    result: bytes | None = None
+    result: Body | None = None
     result_content_type: str | None = None
     error: str | None = None
     # Transitions after the submission, packed by `event_history.py`.
@@ -231,7 +232,7 @@ class Run:
     # The `Worker.number` of each worker that has failed to start the task since its last attempt.
     unstarted_by: tuple[int, ...] = ()
     # The exceptions of the newest failed attempts, oldest first.
-    exceptions: tuple[RaisedException, ...] = ()
+    exceptions: tuple[KeptException, ...] = ()
     code_version: str | None = None  # The version of the code that ran the task last.
     losses: int = 0  # How many workers in a row were lost while they ran the task.
     # For a suspect: how many suspects its worker may hold, including this one. 0: it is on trial.
@@ -253,7 +254,7 @@ class Task:
     """One task. It has few fields to save memory, since a million tasks may be waiting."""
 
     id: str
-    payload: bytes
+    payload: Payload
     spec: SharedSpec
     extras: Extras | None
     status: TaskStatus
@@ -275,7 +276,7 @@ class Task:
 
 
 def blank_task(
-    id_: str, payload: bytes, spec: SharedSpec, created: EntryStamp, number: int
+    id_: str, payload: Payload, spec: SharedSpec, created: EntryStamp, number: int
 ) -> Task:
     """Return a pending task with default values.
 

@@ -5,7 +5,11 @@ A search does not change the state, and gives the same results on every node.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.payloads import Payload
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task
 
 WORK_MIN = 10
@@ -13,31 +17,46 @@ WORK_MIN = 10
 BYTES_A_LOOK = 200
 _UNPACKED_BYTES_A_LOOK = 16  # The same for msgpack that has to be unpacked.
 
-
-def has_text(task: Task, text: str) -> bool:
-    """Whether *text* is in the data, the result or the error of *task*."""
-    if payloads.contains(task.payload, task.spec.content_type, text):
-        return True
-    run = task.run
-    if run is None:
-        return False
-    if run.error is not None and text in run.error:
-        return True
-    return run.result is not None and payloads.contains(run.result, run.result_content_type, text)
+Read = Callable[[Payload], bytes]  # `State.read`.
 
 
-def work_of(task: Task) -> int:
-    """The cost of `has_text` for this task, relative to checking it against simple filters."""
+def with_text(looks: Iterator[Look], text: str | None, read: Read) -> Iterator[Look]:
+    """Apply the filter `text`, if there is one, to the steps of a search."""
+    return looks if text is None else (searched(look, text, read) for look in looks)
+
+
+def searched(look: Look, text: str, read: Read) -> Look:
+    """*look* with the cost of searching its task, and without the task unless it has *text*."""
+    task = look.task
+    if task is None:
+        return look
+    is_found, work, surcharge = search_payloads(task, text, read)
+    found = task if is_found or is_in_error(task, text) else None
+    return Look(look.cursor, look.examined + work, found, look.surcharge + surcharge)
+
+
+def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
+    """Whether *text* is in the data or the result, and the task's two costs: see `Look`."""
+    content = read(task.payload)
+    is_found = payloads.contains(content, task.spec.content_type, text)
     size = payloads.size_of(task.payload)
+    unpacked = payloads.unpacked_bytes(content, task.spec.content_type, text)
     run = task.run
     if run is not None:
         size += payloads.size_of(run.result) + len(run.error or "")
-    return WORK_MIN + size // BYTES_A_LOOK
+    if run is not None and run.result is not None:
+        content = read(run.result)
+        is_found = is_found or payloads.contains(content, run.result_content_type, text)
+        unpacked += payloads.unpacked_bytes(content, run.result_content_type, text)
+    return is_found, WORK_MIN + size // BYTES_A_LOOK, unpacked // _UNPACKED_BYTES_A_LOOK
 
 
-def surcharge_of_text(task: Task, text: str) -> int:
-    """What `has_text` may cost beyond `work_of`, because it unpacks msgpack."""
-    size = payloads.unpacked_bytes(task.payload, task.spec.content_type, text)
-    if task.run is not None:
-        size += payloads.unpacked_bytes(task.run.result, task.run.result_content_type, text)
-    return size // _UNPACKED_BYTES_A_LOOK
+def is_in_error(task: Task, text: str) -> bool:
+    """Whether *text* is in the error of *task*."""
+    return task.run is not None and task.run.error is not None and text in task.run.error
+
+
+def is_inline(task: Task) -> bool:
+    """Whether *task* can be searched without reading a stored body."""
+    run = task.run
+    return payloads.is_inline(task.payload) and (run is None or payloads.is_inline(run.result))

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, NamedTuple
 from quorate.cluster.state_machine.commands import Command, Noted, Refused, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields, summarized
 from quorate.cluster.state_machine.model import (
+    HeldLease,
     Lease,
 )
 from quorate.cluster.state_machine.new_task import (
@@ -50,7 +51,8 @@ class Register(Command[Registered | Refused]):
 class Offered(NamedTuple):
     """The reply to an `Offer`: the leases that the worker got with this offer and still holds."""
 
-    leases: tuple[Lease, ...]
+    # Whole leases only before version 4, whose hash covers them. `WorkerLeases` gives the bodies.
+    leases: tuple[HeldLease | Lease, ...]
 
 
 @dataclass(frozen=True, slots=True)

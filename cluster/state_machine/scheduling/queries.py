@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, Lease, TaskStatus, WorkerStatus
+from quorate.cluster.state_machine.model import (
+    ARRIVALS_PER_MS,
+    HeldLease,
+    Lease,
+    TaskStatus,
+    WorkerStatus,
+)
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, TypeOptions
 from quorate.cluster.state_machine.paging import page_of
-from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, QueueSettings
@@ -114,7 +121,7 @@ def list_workers(state: State, query: ListWorkers) -> WorkerPage:
 
 
 @dataclass(frozen=True, slots=True)
-class WorkerLeases(Query[tuple[Lease, ...]]):
+class HeldLeases(Query[tuple[HeldLease, ...]]):
     """The current leases of a worker, in the order in which they were granted."""
 
     worker_id: str
@@ -123,11 +130,37 @@ class WorkerLeases(Query[tuple[Lease, ...]]):
     namespace: str = DEFAULT_NAMESPACE
 
 
+@answers(HeldLeases, scope=of_worker, hides=Hides.NOTHING)
+def held_leases(state: State, query: HeldLeases) -> tuple[HeldLease, ...]:
+    """The leases of a worker; none if it does not exist."""
+    worker = state.namespace(query.namespace).workers.get(query.worker_id)
+    return () if worker is None else leases.held_by(state, worker, above=query.above)
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerLeases(Query[tuple[Lease, ...]]):
+    """Like `HeldLeases`, with all that the worker needs to run the tasks.
+
+    The answer ends with the lease that takes the stored bodies beyond *bytes_max*.
+    """
+
+    worker_id: str
+    above: int = 0
+    namespace: str = DEFAULT_NAMESPACE
+    skips: Callable[[int], bool] | None = None  # Whether to leave out the lease with this token.
+    bytes_max: int = READ_BYTES_MAX
+
+
 @answers(WorkerLeases, scope=of_worker, hides=Hides.NOTHING)
 def worker_leases(state: State, query: WorkerLeases) -> tuple[Lease, ...]:
     """The leases of a worker; none if it does not exist."""
     worker = state.namespace(query.namespace).workers.get(query.worker_id)
-    return () if worker is None else leases.held_by(state, worker, above=query.above)
+    if worker is None:
+        return ()
+    wanted = leases.newer(worker, query.above)
+    if (skips := query.skips) is not None:
+        wanted = [each for each in wanted if not skips(each[0])]
+    return leases.with_bodies(state, worker, wanted, query.bytes_max)
 
 
 class QueueView(NamedTuple):

@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.model import (
     WorkerStatus,
 )
 from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.payloads import STORED_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
@@ -157,6 +158,8 @@ def offer(state: State, command: Offer) -> Offered | Refused:
             leases.renew(state, worker)
         state.groups.set_free_slots(worker, leases.free_slots_of(worker))
         scheduler.match(state)
+    if state.machine_version < STORED_FROM:
+        return Offered(leases.with_bodies(state, worker, leases.newer(worker, worker.epoch_token)))
     return Offered(leases.held_by(state, worker, above=worker.epoch_token))
 
 

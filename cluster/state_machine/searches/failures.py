@@ -24,7 +24,10 @@ from quorate.cluster.state_machine.records.error_patterns import (
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.tasks import Run, Task
-from quorate.cluster.state_machine.records.text_search import has_text, surcharge_of_text, work_of
+from quorate.cluster.state_machine.records.text_search import (
+    is_in_error,
+    search_payloads,
+)
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,
@@ -95,8 +98,9 @@ def list_failures(state: State, query: ListFailures) -> Failures:
         if wanted.error is not None and wanted.error != pattern:
             continue
         if wanted.text is not None:
-            examined += work_of(task) + surcharge_of_text(task, wanted.text)
-            if not has_text(task, wanted.text):
+            is_found, work, surcharge = search_payloads(task, wanted.text, state.read)
+            examined += work + surcharge
+            if not (is_found or is_in_error(task, wanted.text)):
                 continue
         groups.setdefault((task.spec.type, pattern), []).append(task)
     found = [

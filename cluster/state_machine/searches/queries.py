@@ -9,15 +9,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.paging import page_of
-from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.text_search import with_text
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import (
     Hides,
@@ -87,6 +88,28 @@ def get_task(state: State, query: GetTask) -> TaskView | None:
     return None if task is None else task_view(state, task)
 
 
+class StatusView(NamedTuple):
+    """Where a task is."""
+
+    queue: str
+    status: TaskStatus
+
+
+@dataclass(frozen=True, slots=True)
+class GetStatus(Query[StatusView | None]):
+    """Like `GetTask`, for callers that need no bodies."""
+
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetStatus, scope=no_queue, hides=Hides.ANSWER)
+def get_status(state: State, query: GetStatus) -> StatusView | None:
+    """The task's queue and status, if it exists."""
+    task = state.task(query.namespace, query.task_id)
+    return None if task is None else StatusView(task.spec.queue, task.status)
+
+
 class TaskPage(NamedTuple):
     """Tasks, newest first, and the cursor of the next page."""
 
@@ -120,14 +143,14 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     listing = state.namespace(query.namespace).listing
     found: list[TaskView] = []
     examined = 0
-    for look in listing.search(bound, wanted, query.sees):
+    for look in with_text(listing.search(bound, wanted, query.sees), wanted.text, state.read):
         if look.task is not None:
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
             found.append(task_view(state, look.task))
         bound = look.cursor
         examined += look.examined + look.surcharge
-        if examined >= EXAMINED_MAX:
+        if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
             # Look ahead without the filters, which may take as long for one task as this step did.
             is_more = next(listing.search(bound, TaskFilter()), None) is not None
             return TaskPage(tuple(found), bound if is_more else None)
@@ -159,7 +182,7 @@ def count_tasks(state: State, query: CountTasks) -> TaskCount:
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     looks = state.namespace(query.namespace).listing.search(bound, wanted)
     matching = examined = 0
-    for look in looks:
+    for look in with_text(looks, wanted.text, state.read):
         if look.task is not None and action.applies(look.task):
             matching += 1
         examined += look.examined + look.surcharge
@@ -199,7 +222,13 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
         is_wanted=lambda task: bool(wanted.select((task,))),
     )
     total = dead.count(queue=query.queue, type_=query.type)
-    return DeadPage(tuple([task_view(state, task) for task in tasks]), total, following)
+    views: list[TaskView] = []
+    for task in tasks:
+        if state.has_read(READ_BYTES_MAX):
+            following = tasks[len(views) - 1].sort_key
+            break
+        views.append(task_view(state, task))
+    return DeadPage(tuple(views), total, following)
 
 
 def task_view(state: State, task: Task) -> TaskView:
@@ -211,7 +240,7 @@ def task_view(state: State, task: Task) -> TaskView:
     return TaskView(
         id=task.id,
         type=spec.type,
-        payload=payloads.read(task.payload),
+        payload=state.read(task.payload),
         content_type=spec.content_type,
         queue=spec.queue,
         priority=spec.priority,
@@ -230,17 +259,24 @@ def task_view(state: State, task: Task) -> TaskView:
         deliveries=run.deliveries,
         worker_id=run.worker_id,
         lease_token=run.lease_token,
-        progress=payloads.read(run.progress),
+        progress=None if run.progress is None else state.read(run.progress),
         progress_content_type=run.progress_content_type,
-        result=payloads.read(run.result),
+        result=None if run.result is None else state.read(run.result),
         result_content_type=run.result_content_type,
         error=run.error,
         cancel_requested=run.cancel_requested,
         waiting_for=reason,
         waiting_detail=detail,
-        exceptions=run.exceptions,
+        exceptions=_exceptions(state, run) if run.exceptions else (),
         code_version=run.code_version,
         schedule=spec.schedule,
         step_counts=None if run.steps is None else run.steps.counts(),
         blocked_on=() if run.steps is None else blocked_on(run.steps),
+    )
+
+
+def _exceptions(state: State, run: Run) -> tuple[RaisedException, ...]:
+    return tuple(
+        (attempt, token, state.read(description), code_version)
+        for attempt, token, description, code_version in run.exceptions
     )

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
@@ -94,7 +93,7 @@ def ending_of(state: State, task: Task) -> Ending:
     if run is None or not task.status.is_final:
         return _deletion(state, task.spec.namespace, task.id)
     if task.status is COMPLETED:
-        outcome = StepOutcome(payloads.read(run.result), run.result_content_type)
+        outcome = StepOutcome(run.result, run.result_content_type)
     elif task.status is FAILED:
         raised = [each[2] for each in run.exceptions if each[1] == run.lease_token]
         error = (run.error or "")[:ERROR_CHARACTERS_MAX]
@@ -131,8 +130,9 @@ def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str |
     total = steps.of(state, task).size + size
     if total > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", total, STEPS_BYTES_MAX)
-    is_stored = step.is_dependency and ending.key in state.workflows.shared
-    if size <= SMALL_BYTES_MAX or is_stored or quota.is_left_for_copy(state, size):
+    is_kept = step.is_dependency and ending.key in state.workflows.shared
+    memory = sizes.outcome_bytes(ending.outcome)
+    if memory <= SMALL_BYTES_MAX or is_kept or quota.is_left_for_copy(state, memory):
         return None
     return (
         f"cluster_full: no room for the {size:,} bytes that task {ending.task_id} has returned; "

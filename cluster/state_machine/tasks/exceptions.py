@@ -22,12 +22,13 @@ def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
     exception of the latest run is kept.
     """
     attempt = run.attempts + 1
-    earlier = [each for each in run.exceptions if each[0] != attempt]
-    kept = (*earlier[1 - ATTEMPTS_MAX :], (attempt, lease_token, description, run.code_version))
-    grown = sizes.exceptions_bytes(kept) - sizes.exceptions_bytes(run.exceptions)
+    earlier = tuple([each for each in run.exceptions if each[0] != attempt])[1 - ATTEMPTS_MAX :]
+    grown = sizes.EXCEPTION_BYTES + sizes.new_blob_bytes(description, state.machine_version)
+    grown += sizes.exceptions_bytes(earlier) - sizes.exceptions_bytes(run.exceptions)
     if quota.is_left_for_details(state, grown):
         state.bytes_used += grown
-        run.exceptions = kept
+        newest = attempt, lease_token, state.store(description), run.code_version
+        run.exceptions = (*earlier, newest)
 
 
 def forget(state: State, run: Run) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import (
@@ -21,12 +20,14 @@ from quorate.cluster.state_machine.model import (
     LOST,
     PENDING,
     PROCESSING,
+    HeldLease,
     Lease,
     TaskStatus,
     arrival_of,
     due_key,
 )
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.queries import READ_BYTES_MAX
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
@@ -186,18 +187,33 @@ def free_slots_of(worker: Worker) -> int:
     return max(0, free_slots)
 
 
-def held_by(state: State, worker: Worker, *, above: int = 0) -> tuple[Lease, ...]:
+def held_by(state: State, worker: Worker, *, above: int) -> tuple[HeldLease, ...]:
     """The leases of *worker* with tokens higher than *above*, in the order of their tokens."""
     tasks = state.namespaces[worker.namespace].tasks
     held = []
-    steps_left = step_pages.LEASES_STEPS_MAX
     for token, task_id in newer(worker, above):
+        run = tasks[task_id].run
+        assert run is not None, "a leased task must have a Run record"
+        held.append(_new(HeldLease, (task_id, token, run.cancel_requested)))
+    return tuple(held)
+
+
+def with_bodies(
+    state: State, worker: Worker, wanted: list[tuple[int, str]], bytes_max: int = READ_BYTES_MAX
+) -> tuple[Lease, ...]:
+    """The *wanted* leases (see `newer`), until their stored bodies exceed *bytes_max*."""
+    tasks = state.namespaces[worker.namespace].tasks
+    held = []
+    steps_left = step_pages.LEASES_STEPS_MAX
+    for token, task_id in wanted:
         task = tasks[task_id]
         page = None
         if task.run is not None and task.run.steps is not None:
             page = step_pages.page_for(state, task, task.run.steps, worker.id, steps_left)
             steps_left -= len(page.steps)
-        held.append(lease_of(task, token, page))
+        held.append(lease_of(state, task, token, page))
+        if state.has_read(bytes_max):
+            break
     return tuple(held)
 
 
@@ -215,7 +231,7 @@ def newer(worker: Worker, above: int) -> list[tuple[int, str]]:
     return found
 
 
-def lease_of(task: Task, token: int, steps: StepPage | None) -> Lease:
+def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Lease:
     """Everything the worker needs to run *task*."""
     spec = task.spec
     extras = task.extras or NO_EXTRAS
@@ -226,7 +242,7 @@ def lease_of(task: Task, token: int, steps: StepPage | None) -> Lease:
         token,
         spec.type,
         spec.queue,
-        payloads.read(task.payload),
+        state.read(task.payload),
         spec.content_type,
         run.attempts + 1,
         spec.policy.timeout_ms,
@@ -234,7 +250,7 @@ def lease_of(task: Task, token: int, steps: StepPage | None) -> Lease:
         extras.traceparent,
         spec.priority,
         run.cancel_requested,
-        None if run.progress is None else payloads.read(run.progress),
+        None if run.progress is None else state.read(run.progress),
         run.progress_content_type,
         spec.argument,
         len(run.unstarted_by),

@@ -221,8 +221,8 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
 def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str) -> None:
     worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
-    state.bytes_used += sizes.blob_bytes(result)
-    run.result = result
+    run.result = state.store(result)
+    state.bytes_used += sizes.blob_bytes(run.result)
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
@@ -313,7 +313,8 @@ def report(state: State, command: Report) -> Accepted | Refused:
     if is_same_type and payloads.is_same(run.progress, command.progress):
         hear_owner(state, task, run)
         return Accepted(task.id, task.status, is_duplicate=True)
-    grown = sizes.blob_bytes(command.progress) - sizes.blob_bytes(run.progress)
+    grown = sizes.new_blob_bytes(command.progress, state.machine_version)
+    grown -= sizes.blob_bytes(run.progress)
     if grown > 0 and not quota.is_left(state, grown):
         return Refused(
             Refusal.CLUSTER_FULL,
@@ -322,7 +323,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
             ("no_memory_for_progress", task.id, len(command.progress), state.memory_bytes_max),
         )
     state.bytes_used += grown
-    run.progress = command.progress
+    run.progress = state.store(command.progress)
     run.progress_content_type = command.content_type
     hear_owner(state, task, run)
     state.happened("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)

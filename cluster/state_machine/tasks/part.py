@@ -76,13 +76,14 @@ def _dump_tasks(state: State, namespace: Namespace) -> Contents:
 
 def _task_bytes(task: Task) -> int:
     """The size of the fields that may be large."""
-    size = payloads.size_of(task.payload)
+    size = payloads.inline_size(task.payload)
     if task.extras is not None:
         size += sum([len(key) + len(value) for key, value in task.extras.meta])
         size += sum(map(len, task.extras.depends_on))
     run = task.run
     if run is not None:
-        size += payloads.size_of(run.result) + payloads.size_of(run.progress) + len(run.error or "")
+        size += payloads.inline_size(run.result) + payloads.inline_size(run.progress)
+        size += len(run.error or "")
         size += sizes.timeline_bytes(run.timeline) + sizes.exceptions_bytes(run.exceptions)
         size += sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
     return size

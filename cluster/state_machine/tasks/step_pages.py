@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, outcome_size
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -35,7 +34,7 @@ def page_after(state: State, task: Task, after: StepCursor | None, limit: int) -
     values = (
         task.spec.queue,
         task.status,
-        payloads.read(run.progress),
+        None if run.progress is None else state.read(run.progress),
         run.progress_content_type,
         tuple(views),
         following.epoch == own.epoch and following.change < len(own.changes),
@@ -66,12 +65,13 @@ def _collect(state: State, own: Steps, change: int, limit: int, views: list[Step
             size += len(step.name) + outcome_size(step.outcome)
             if views and size > PAGE_BYTES_MAX:
                 break
-            views.append(_view(step, state.calendar_offset_ms))
+            views.append(_view(state, step))
         change += 1
     return change
 
 
-def _view(step: Step, offset_ms: int) -> StepView:
+def _view(state: State, step: Step) -> StepView:
+    offset_ms = state.calendar_offset_ms
     outcome = step.outcome or _NO_OUTCOME
     until_ms = None
     if step.kind is StepKind.SLEEP:
@@ -82,10 +82,10 @@ def _view(step: Step, offset_ms: int) -> StepView:
         step.status,
         step.added,
         step.position or None,
-        payloads.read(outcome.result),
+        None if outcome.result is None else state.read(outcome.result),
         outcome.content_type,
         outcome.error,
-        outcome.exception,
+        None if outcome.exception is None else state.read(outcome.exception),
         step.task_id,
         until_ms,
         step.created_ms + offset_ms,

@@ -96,16 +96,17 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
     return Noted(is_news=True)
 
 
-def add_unchecked(state: State, news: Sequence[NewTask]) -> None:
+def add_unchecked(state: State, news: Sequence[NewTask]) -> list[Task]:
     """Add tasks that the cluster creates itself, with unused ids and their types' options."""
     tasks = []
     start = 0
     for end, new in enumerate(news, start=1):
-        state.bytes_used += sizes.new_task_bytes(new)
+        state.bytes_used += sizes.new_task_bytes(new, state.machine_version)
         if end == len(news) or news[end].spec is not new.spec:
             tasks += _add(state, tuple(news[start:end]))
             start = end
     _block(state, tasks, {})
+    return tasks
 
 
 def _block(state: State, tasks: list[Task], replaced: dict[str, str]) -> None:
@@ -390,7 +391,7 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
         is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
-    task = blank_task(task_id, payload, spec, now, number)
+    task = blank_task(task_id, state.store(payload), spec, now, number)
     task.extras = extras
     task.run_at_ms = run_at_ms
     if extras is not None and extras.depends_on:

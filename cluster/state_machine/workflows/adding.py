@@ -108,17 +108,19 @@ def _size(new: NewStep) -> int:
 def _refusal(
     state: State, command: AddSteps, news: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
-    need = 0
+    need, version = 0, state.machine_version
     for new in news:
         size = max(payloads.size_of(new.result), len(new.error or ""))
         if size > PAYLOAD_BYTES_MAX:
             return outcomes.too_large(f"step {new.name!r}", command.task_id, size)
         need += sizes.STEP_BYTES + sizes.text_bytes(new.name) + sizes.text_bytes(new.error)
-        need += sizes.blob_bytes(new.result) + sizes.blob_bytes(new.exception)
+        need += sizes.new_blob_bytes(new.result, version)
+        need += sizes.new_blob_bytes(new.exception, version)
     if given:
         if refused := children.check(state, command.namespace, given, command.visible):
             return refused
-        need += sum(map(sizes.new_task_bytes, given)) + dependencies.bytes_needed(given)
+        need += sum([sizes.new_task_bytes(child, version) for child in given])
+        need += dependencies.bytes_needed(given)
     return quota.refuse_steps(state, need, "the steps need")
 
 
@@ -163,10 +165,12 @@ def _add(
         elif step.kind is StepKind.SLEEP:
             steps.add_open(state, task, step)
         elif new.error is None:
-            outcome = _new(StepOutcome, (new.result, command.content_type, None, None))
+            result = None if new.result is None else state.store(new.result)
+            outcome = _new(StepOutcome, (result, command.content_type, None, None))
             steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
         else:
-            outcome = StepOutcome(None, None, new.error, new.exception)
+            exception = None if new.exception is None else state.store(new.exception)
+            outcome = StepOutcome(None, None, new.error, exception)
             steps.add_ended(state, task, step, StepStatus.FAILED, outcome)
         steps.announce(state, task, step)
     if wanted:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import Final
+from typing import Any, Final
 
 from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.new_task import (
@@ -15,7 +15,9 @@ from quorate.cluster.state_machine.new_task import (
     Notify,
     TaskSpec,
 )
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.payloads import Payload
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import steps, submissions, transitions
 
@@ -39,12 +41,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         "meta": dict(extras.meta or task.spec.meta),
         "finished_at": _timestamp(calendar.date_ms(state, state.now.wall_ms)),
     }
-    if payloads.size_of(run.result) > RESULT_BYTES_MAX:
-        payload, content_type = payloads.of_members(members)
-    else:
-        payload, content_type = payloads.nested(
-            members, "result", run.result, run.result_content_type
-        )
+    payload, content_type = _payload(state, members, run)
     spec = TaskSpec(
         notify.type,
         content_type,
@@ -53,9 +50,23 @@ def submit(state: State, task: Task, notify: Notify) -> None:
         left_out=_LEFT_OUT - (LEFT_OUT_BITS["queue"] if notify.queue else 0),
     )
     given = Extras(traceparent=extras.traceparent, origin=task.id)
-    new = NewTask(_unused_id(state, task), payload, spec, extras=given)
-    submissions.add_unchecked(state, state.type_options.apply((new,)))
+    new = NewTask(_unused_id(state, task), b"", spec, extras=given)
+    (notification,) = submissions.add_unchecked(state, state.type_options.apply((new,)))
+    # A `NewTask` can be a part of a command, so it never has a reference.
+    state.bytes_used += sizes.blob_bytes(payload) - sizes.blob_bytes(notification.payload)
+    notification.payload = payload
     steps.spend(state, 3 * steps.STEPS_A_UNIT)
+
+
+def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, str]:
+    """The data of a notification, and its content type. It shares a stored result."""
+    if payloads.size_of(run.result) > RESULT_BYTES_MAX:
+        content, content_type = payloads.of_members(members)
+        return state.store(content), content_type
+    before, after, content_type = payloads.around(
+        members, "result", run.result, run.result_content_type
+    )
+    return payloads.joined(before, run.result, after, state.store), content_type
 
 
 def _unused_id(state: State, task: Task) -> str:

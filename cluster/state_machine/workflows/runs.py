@@ -135,7 +135,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     run, checkpoint = transitions.run_of(state, task), command.checkpoint
     if payloads.size_of(checkpoint) > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("checkpoint", task.id, payloads.size_of(checkpoint))
-    grown = sizes.blob_bytes(checkpoint) - sizes.blob_bytes(run.progress)
+    grown = sizes.new_blob_bytes(checkpoint, state.machine_version) - sizes.blob_bytes(run.progress)
     if refused := quota.refuse_steps(state, grown, "the checkpoint needs"):
         return refused
 
@@ -146,7 +146,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         return Accepted(task.id, task.status)
     own.has_restarted_cancelled = run.cancel_requested
     state.bytes_used += grown
-    run.progress = checkpoint
+    run.progress = None if checkpoint is None else state.store(checkpoint)
     run.progress_content_type = None if checkpoint is None else command.content_type
     _start_over(state, task, own, dict(command.read))
     step_output.restarted(state, run)

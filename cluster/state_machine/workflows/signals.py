@@ -41,19 +41,20 @@ def signal(state: State, command: Signal) -> Signalled | Refused:
     before = steps_of(task) or Steps(0)
     if before.signal_ids and command.signal_id in before.signal_ids:
         return Signalled(before.signal_ids[command.signal_id], is_duplicate=True)
-    if refused := _refusal(state, task, before, len(command.payload)):
+    if refused := _refusal(state, task, before, command.payload):
         return refused
 
     own = steps.of(state, task)
     step = Step(own.next_signal(command.name), StepKind.SIGNAL, state.now.wall_ms)
     steps.grow(state, task, own, _remember(own, command, step.name))
-    outcome = StepOutcome(command.payload, command.content_type)
+    outcome = StepOutcome(state.store(command.payload), command.content_type)
     steps.add_ended(state, task, step, StepStatus.COMPLETED, outcome)
     steps.announce(state, task, step)
     return Signalled(step.name, is_duplicate=False)
 
 
-def _refusal(state: State, task: Task, own: Steps, size: int) -> Refused | None:
+def _refusal(state: State, task: Task, own: Steps, content: bytes) -> Refused | None:
+    size = len(content)
     if task.status.is_final:
         return Refused(Refusal.TASK_ENDED, f"task {task.id} is {task.status}: it reads no signals")
     if size > PAYLOAD_BYTES_MAX:
@@ -68,7 +69,8 @@ def _refusal(state: State, task: Task, own: Steps, size: int) -> Refused | None:
                 f"task {task.id} would have {amount:,} {what}, and takes signals up to {limit:,}: "
                 "try again when its handler has called restart",
             )
-    return quota.refuse_steps(state, sizes.STEP_BYTES + size, "the signal needs")
+    need = sizes.STEP_BYTES + sizes.new_blob_bytes(content, state.machine_version)
+    return quota.refuse_steps(state, need, "the signal needs")
 
 
 def _remember(own: Steps, command: Signal, step: str) -> int:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
+from copy import deepcopy
 
-import msgpack
-
+from quorate.cluster import codec
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.records.tasks import steps_of
@@ -30,8 +30,8 @@ NUMBERS = (
 TALLY = ("by_status", "completed_ever", "removed_ever", "submitted_ever", "workers_active")
 
 
-def load(sections):
-    loader = Loader()
+def load(sections, bodies=None):
+    loader = Loader(bodies)
     for section in sections:
         loader.feed(section)
     return loader.finish()
@@ -39,13 +39,14 @@ def load(sections):
 
 def msgpacked(sections):
     """The sections after packing and unpacking, so that they share no objects with the original."""
-    return [msgpack.unpackb(msgpack.packb(section), use_list=False) for section in list(sections)]
+    pack = codec._SectionPacker().pack
+    return [codec._unpack_section(pack(section)) for section in list(sections)]
 
 
 def copy_of(machine):
     """Copy the state machine through a snapshot, and check that they are equal."""
     sections = list(dump(machine))
-    copy = load(sections)
+    copy = load(sections, deepcopy(machine.state.bodies))
     assert list(dump(copy)) == sections
     assert content_of(copy) == content_of(machine)
     assert check(copy) == []

@@ -8,6 +8,7 @@ the caller says when the memory quota is exceeded, and the model checks what fol
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Noted, Refusal, Ticked
+from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.scheduling.commands import (
     Draining,
@@ -194,7 +195,10 @@ class Reference(Rules):
             if self.version >= 3 and command.slots:
                 self.hear(worker)
             self.match()
-        return Offered(tuple(self.leases_of(worker, above=worker.epoch_token)))
+        leases = self.leases_of(worker, above=worker.epoch_token)
+        if self.version >= 4:
+            leases = [HeldLease(*each[:2], each.cancel_requested) for each in leases]
+        return Offered(tuple(leases))
 
     def heartbeat(self, command):
         worker = self.session(command)

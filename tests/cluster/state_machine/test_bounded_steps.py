@@ -55,8 +55,8 @@ def test_a_step_unpacks_few_large_payloads(driver, text, examined):
 
 @pytest.mark.parametrize(("version", "is_finished"), [(3, True), (4, False)])
 def test_an_entry_of_a_bulk_action_unpacks_few_large_payloads(driver, version, is_finished):
+    driver.submit(*ids(30), **NUMBERS)  # These stay inline after the upgrade.
     driver.do(RaiseVersion(version))
-    driver.submit(*ids(30), **NUMBERS)
 
     driver.do(ActOnTasks("o", DELETE, TaskFilter(text="0")))
 

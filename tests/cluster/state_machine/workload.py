@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.operations.text_matches import FindMatches, ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
@@ -104,6 +105,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands.insert(0, RaiseVersion(rng.choice(VERSIONS)))
         if index == count // 3:  # The rest of the log can have every command.
             commands.append(RaiseVersion(VERSIONS[-1]))
+        if index == count - count // 20:  # Whatever the seed, the memory becomes full.
+            commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
         yield _applied(machine, commands, index, cluster_ms)
 
 
@@ -153,6 +156,7 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
     task_id, token = rng.choice([*leases, stale, stale, stale])
     node = rng.choice(NODES)
     is_newest = machine.version >= 3
+    result = body(b"r", index, machine)
     ahead = tuple((type_, 2) for type_ in TYPES if is_newest)
     submit = SubmitEach if is_newest and index > 40 and index % 2 else Submit
     tasks = tuple(new_task(rng, index + n, machine) for n in range(rng.randint(1, 3)))
@@ -168,15 +172,15 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (2, Signed(Cancel(task_id), "somebody")),
         (1, NoteChange("member added", "node4")),
         (1, Leave(worker_id)),
-        (12, Complete(task_id, token, b"result")),
-        (3 * is_newest, CompleteBatch(tuple((*each, b"r") for each in (*leases[:2], stale)))),
+        (12, Complete(task_id, token, body(b"result", index, machine))),
+        (3 * is_newest, CompleteBatch(tuple((*each, result) for each in (*leases[:2], stale)))),
         (12, Fail(task_id, token, "broken", rng.random() < 0.9)),
         (4, Fail(task_id, token, "it does not fit", started=machine.version < 3)),
         (3, SetTypeOptions((rng.choice(TYPES),), (type_options(rng, machine.version),))),
         (5, Release(task_id, token)),
-        (8, Report(task_id, token, bytes([index % 256]))),
-        (4 * (machine.version >= 4), Emit(task_id, token, index % 3, (b"a", b"bc"))),
-        (2 * (machine.version >= 4), KeepLogs(task_id, token, index % 3, (b"a", b"bc"))),
+        (8, Report(task_id, token, body(bytes([index % 256]), index, machine))),
+        (4 * (machine.version >= 4), Emit(task_id, token, index % 3, (b"a", result))),
+        (2 * (machine.version >= 4), KeepLogs(task_id, token, index % 3, (b"a", result))),
         (6, Cancel(task_id)),
         (4, Retry(task_id)),
         (2, PauseQueue(rng.choice(QUEUES))),
@@ -193,11 +197,26 @@ def draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:
         (5, Tick()),
         *schedule_draws(rng, index, machine),
         *flow_draws(rng, index, machine),
+        *match_draws(machine),
         *retry_draws(rng, machine, leases),
         *([(40, step_draw(rng, index, machine))] if machine.version >= 4 else ()),
     )
     weights = [weight for weight, _ in draws]
     return rng.choices([command for _, command in draws], weights)[0]
+
+
+def body(small: bytes, number: int, machine: StateMachine) -> bytes:
+    """*small*, or under version 4 often a body that is stored. Bulk actions look for some."""
+    if machine.version < 4 or number % 5 < 2:
+        return small
+    return b'"%s"' % ((b"broken", b"intact")[number % 2] * (85 + number % 7))
+
+
+def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:
+    if machine.version < 4:
+        return ()
+    awaited = machine.answer(FindMatches())
+    return ((40, awaited) if awaited else (1, ReportMatches("act0", (1,), (2,))),)
 
 
 def schedule_draws(
@@ -332,7 +351,7 @@ def new_task(rng: random.Random, number: int, machine: StateMachine) -> NewTask:
     return NewTask.of(
         f"task{number}",
         rng.choice(TYPES),
-        b"{}",
+        body(b"{}", number, machine),
         "application/json",
         queue=rng.choice(QUEUES),
         priority=rng.randint(0, 9),

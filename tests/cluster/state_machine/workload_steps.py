@@ -77,7 +77,7 @@ def _new_steps(rng, machine, new_task):
     for _ in range(rng.randint(1, 4)):
         kinds = (
             {"result": rng.choice(RESULTS)},
-            {"error": "gave up", "exception": rng.choice((None, b"e"))},
+            {"error": "gave up", "exception": rng.choice((None, RESULTS[-1]))},
             {"sleep_ms": rng.choice((0, 500, 20_000))},
             {"until_ms": machine.wall_time_ms + rng.randint(-6_000, 3_000)},
             {"cancel": True},

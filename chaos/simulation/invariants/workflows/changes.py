@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
 from quorate.cluster.state_machine.records.tasks import Run
+from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.step_values import OPEN, StepView
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 
@@ -136,16 +137,18 @@ class _Replay:
             return None
         run = task.run or _NO_RUN
         page = None if run.steps is None else self._machine.answer(GetSteps(task_id))
+        view = self._machine.answer(GetTask(task_id))
+        assert view is not None, "the task exists"
         return TaskCopy(
             task_id,
             task.spec.plain,
             task.extras or NO_EXTRAS,
-            task.payload,
+            view.payload,
             task.status,
             run.lease_token if task.status is TaskStatus.PROCESSING else None,
             run.attempts,
-            run.result,
-            run.progress,
+            view.result,
+            view.progress,
             run.cancel_requested,
             run.is_suspect or bool(run.unstarted_by),
             {} if page is None else {step.name: step for step in page.steps},

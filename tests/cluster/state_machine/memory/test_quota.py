@@ -104,7 +104,7 @@ def test_the_room_asked_for_is_the_room_taken(driver, limit):
     driver.do(Submit((new,)))
 
     grown = driver.machine.state.bytes_used - before
-    assert grown == sizes.new_task_bytes(new) + sizes.STAMP_BYTES
+    assert grown == sizes.new_task_bytes(new, driver.machine.version) + sizes.STAMP_BYTES
 
 
 def test_what_ended_first_is_evicted_first_and_says_so(full):

@@ -190,8 +190,8 @@ def test_in_a_full_cluster_old_values_make_room_and_the_task_still_ends(driver):
 def test_output_and_logs_are_counted_and_freed_with_their_task(driver):
     bare = running_task()
     driver.do(Emit("a", 1, 0, (THIRD,)))
-    driver.do(KeepLogs("a", 1, 0, (bytes(1_000),)))
-    assert driver.machine.bytes_used - bare.machine.bytes_used > len(THIRD) + 1_000
+    driver.do(KeepLogs("a", 1, 0, (bytes(10),) * 1_000))  # Too short to be stored.
+    assert 18_000 < driver.machine.bytes_used - bare.machine.bytes_used < 20_000
 
     for each in (driver, bare):
         each.complete("a")

@@ -85,20 +85,22 @@ def test_the_outcomes_of_children_count_towards_the_limit(large):
 
 def test_steps_and_children_may_use_more_memory_than_submissions(driver):
     driver.do(BeginTerm(memory_bytes_max=800_000))
-    fill(driver, 1, bytes(620_000))
+    driver.start("a")
+    driver.add("a", NewStep("f", error="x" * 620_000))
     assert driver.put("b").refusal is Refusal.CLUSTER_FULL
     assert driver.add("a", new("c")).status == "processing"
-    over = bytes(80_000)
+    assert driver.add("a", NewStep("g", error="é" * 10_000)).refusal is Refusal.CLUSTER_FULL
+    driver.do(BeginTerm(memory_bytes_max=(driver.machine.bytes_used + 500) * 8 // 7))
+    over = bytes(512)
 
     replies = (
         driver.add("a", saved("g", over)),
-        driver.add("a", NewStep("g", error="é" * 10_000)),
         driver.add("a", new("d")._replace(payload=over)),
         driver.signal("a", payload=over),
         driver.restart("a", over),
     )
 
-    assert [reply.refusal for reply in replies] == [Refusal.CLUSTER_FULL] * 5
+    assert [reply.refusal for reply in replies] == [Refusal.CLUSTER_FULL] * 4
 
 
 def test_a_submission_needs_memory_for_its_dependencies(driver):
@@ -110,15 +112,24 @@ def test_a_submission_needs_memory_for_its_dependencies(driver):
     assert driver.put("a", depends_on=ids[:5]).tasks[0].status == "blocked"
 
 
-def test_the_results_of_children_do_not_exceed_the_memory_limit(driver):
+def test_the_stored_results_of_children_take_little_memory(driver):
     driver.do(BeginTerm(memory_bytes_max=100_000))
-    driver.block("a", *map(new, "bcd"))
-    driver.succeed("b", bytes(60_000))
+    driver.block("a", *map(new, "bc"))
 
-    driver.succeed("c", bytes(60_000))
+    for child in "bc":
+        driver.succeed(child, bytes(60_000))
 
-    assert driver.task("a").error.startswith("cluster_full: no room for the 60,000 bytes")
-    assert driver.machine.bytes_used <= 100_000
+    assert [step.result for step in driver.page("a").steps] == [bytes(60_000)] * 2
+    assert driver.machine.newest_body == 2
+
+
+def test_the_errors_of_dependencies_do_not_exceed_the_memory_limit(driver):
+    token = driver.start("c").token
+    driver.put("a", depends_on=("c",), runs_anyway=True)
+
+    driver.entry(Fail("c", token, "x" * 4_000, retry=False), BeginTerm(memory_bytes_max=1_000))
+
+    assert driver.steps("a")["dependency:c"].error == "task c has failed"
 
 
 def test_a_small_result_arrives_even_if_the_memory_is_full(driver):
@@ -140,9 +151,10 @@ def test_dependants_share_one_copy_of_a_result_as_long_as_they_are_kept(driver):
     driver.reload()
     assert driver.page("a").steps[0].result is driver.page("c").steps[0].result
     driver.act("cancel")
-    assert driver.machine.bytes_unended < 60_000 < driver.machine.bytes_used
+    (shared,) = driver.machine.state.workflows.shared.values()
+    assert (shared.users, shared.unfinished) == (3, 0)
     driver.do(Retry("a"))
-    assert driver.machine.bytes_unended > 60_000
+    assert shared.unfinished == 1
     driver.act("delete")
 
     assert driver.machine.bytes_used < 2_000

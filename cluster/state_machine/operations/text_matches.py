@@ -1,0 +1,77 @@
+"""How an action with the filter `text` learns what is in stored bodies, which no entry may read.
+
+The action stops at a task with a stored body. The leader searches that task and the next ones with
+a query, and proposes what it has found. That cannot become outdated: a task's data never changes,
+and the action skips the tasks that get their result after its start.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, candidates, is_meant
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.payloads import STORED_FROM
+from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
+from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.scope import Hides, all_queues
+from quorate.cluster.state_machine.state import State
+
+
+@dataclass(frozen=True, slots=True)
+class ReportMatches(Command[Noted]):
+    """Tell an operation which tasks have its text in their data or result, by their numbers."""
+
+    op: ClassVar[str] = "report_matches"
+    operation_id: str
+    with_text: tuple[int, ...]
+    without_text: tuple[int, ...]
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@handles(
+    ReportMatches, code=48, since=STORED_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
+def report_matches(state: State, command: ReportMatches) -> Noted:
+    """Let the operation go on, if it waits."""
+    operation = state.of(Operations).find(command.namespace, command.operation_id)
+    if operation is None or not operation.awaits_matches:
+        return Noted(is_news=False)
+    operation.with_text, operation.without_text = command.with_text, command.without_text
+    operation.awaits_matches = False
+    return Noted(is_news=True)
+
+
+@dataclass(frozen=True, slots=True)
+class FindMatches(Query[ReportMatches | None]):
+    """The command for which the current operation waits; None if it does not wait."""
+
+
+@answers(FindMatches, scope=all_queues, hides=Hides.NOTHING)
+def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
+    """Search the stored bodies of the next tasks that the operation could change."""
+    operation = state.of(Operations).current
+    if operation is None or not operation.awaits_matches:
+        return None
+    wanted, action = operation.filter, ACTIONS[operation.kind]
+    assert wanted is not None, "only an operation with a filter can wait"
+    assert wanted.text is not None, "only a search for a text can wait"
+    numbers: dict[bool, list[int]] = {True: [], False: []}
+    examined = 0
+    for look in candidates(state, operation, wanted):
+        task = look.task
+        examined += look.examined + look.surcharge
+        if task and not text_search.is_inline(task) and is_meant(action, task, operation.end):
+            is_found, work, surcharge = text_search.search_payloads(task, wanted.text, state.read)
+            numbers[is_found].append(task.number)
+            examined += work + surcharge
+        if examined >= EXAMINED_MAX:
+            break
+    return ReportMatches(
+        operation.id, tuple(numbers[True]), tuple(numbers[False]), operation.namespace
+    )

@@ -1,0 +1,67 @@
+"""Reads leases with their bodies, for any way of delivering them.
+
+A task whose bodies cannot be read must not keep its worker's slot. It is put back as a task that
+could not start: it uses no attempt, is tried again later, and becomes a dead letter in the end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from dataclasses import replace
+
+from quorate.cluster.errors import BodyUnavailable, QuorateError
+from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.bodies import BodiesMissing
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import HeldLease, Lease
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
+from quorate.cluster.state_machine.tasks.commands import Fail
+
+# The share of a heartbeat interval for which bodies are waited for. After a whole interval, a lease
+# that has not arrived is revoked, and its task would be the next to be leased again.
+WAITED_SHARE = 0.5
+
+_log = logging.getLogger(__name__)
+
+
+async def read_leases(replica: Replica, query: WorkerLeases) -> tuple[Lease, ...]:
+    """Answer *query* from the state as it is on return, without the leases that cannot be read."""
+    seconds = WAITED_SHARE * replica.machine.heartbeat_ms / 1000
+    while True:
+        try:
+            return await replica.reads.answer(query, seconds)
+        except BodyUnavailable as error:
+            unreadable = list(_needing(replica.machine, query, frozenset(error.bodies)))
+            await asyncio.gather(*[_put_back(replica, lease, error) for lease in unreadable])
+        query = _without(query, frozenset(lease.token for lease in unreadable))
+
+
+def _needing(
+    machine: StateMachine, query: WorkerLeases, bodies: frozenset[Stored]
+) -> Iterator[HeldLease]:
+    """The leases of *query* that need one of *bodies*."""
+    for lease in machine.answer(HeldLeases(query.worker_id, query.above)):
+        if query.skips is not None and query.skips(lease.token):
+            continue
+        try:
+            machine.answer(replace(query, above=lease.token - 1, skips=lease.token.__ne__))
+        except BodiesMissing as missing:
+            if not bodies.isdisjoint(missing.bodies):
+                yield lease
+
+
+async def _put_back(replica: Replica, lease: HeldLease, cause: BodyUnavailable) -> None:
+    _log.error("cannot send task %s to its worker: %s", lease.task_id, cause)
+    error = f"body_unavailable: node {replica.node_id} could not read the task's data or steps"
+    try:
+        await replica.propose(Fail(lease.task_id, lease.token, error, started=False))
+    except QuorateError as failure:  # The worker's next heartbeat ends the lease.
+        _log.info("putting task %s back failed: %s", lease.task_id, failure)
+
+
+def _without(query: WorkerLeases, tokens: frozenset[int]) -> WorkerLeases:
+    skips = query.skips
+    return replace(query, skips=lambda token: token in tokens or bool(skips and skips(token)))
