@@ -49,6 +49,8 @@ x-node-environment: &node-environment
   QUORATE_RAFT_BIND: 0.0.0.0:7600
   QUORATE_HTTP: 0.0.0.0:5000
   QUORATE_DATA: /data
+  # The three volumes share one disk, so each node gets a third of the usual 80%.
+  QUORATE_DISK_BYTES_MAX: ${QUORATE_DISK_BYTES_MAX:-26%}
   QUORATE_SECRET_FILE: /secret/cluster
   QUORATE_LEASE_SECONDS: ${QUORATE_LEASE_SECONDS:-15}
   QUORATE_IDEMPOTENCY_SECONDS: ${QUORATE_IDEMPOTENCY_SECONDS:-86400}

@@ -31,7 +31,7 @@ STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
     "sharded_dict", "sorted_records", "state", "timers", "versions",
     "flow_control.savings", "flow_control.usage",
-    "memory.quota",
+    "memory.disk_quota", "memory.quota", "records.disk_use",
     "operations.bulk_operations", "operations.records",
     "records.dead_letters", "records.durations", "records.idempotency", "records.keys",
     "records.limit_registry", "records.limiters", "records.namespaces", "records.queues",

@@ -25,6 +25,7 @@ from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.body_reads import BodyReads
+from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
 from quorate.cluster.replication.leader import NOBODY, Planner, Sequencer
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
@@ -115,6 +116,7 @@ class Replica:
             sequencer=self._sequencer,
             origin=f"{settings.node_id}/{host.token()}",  # Different after each start.
         )
+        self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings.disk_bytes_max)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False
         self._applied_term = 0
@@ -484,6 +486,7 @@ class Replica:
         self._next_checks_at = self._loop.time() + _CHECK_SECONDS
         self._snapshots.consider()
         self._upgrade.look()
+        self._disk_quotas.look()
         if self._was_serving:
             self._maintenance.look()
         else:

@@ -46,6 +46,8 @@ class ReplicaSettings:
     # The memory quota for tasks, which takes effect when this node becomes the leader. None keeps
     # the current quota.
     memory_bytes_max: int | None = None
+    # How much disk space this node may use. The smallest quota of all members applies.
+    disk_bytes_max: int | None = None
     # How long idempotency keys are remembered. The leader's value applies.
     idempotency_seconds: float = REMEMBERED_MS / 1000
     # The size of one log file. The log is deleted in whole files.

@@ -74,6 +74,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Tasks use {{ $value | humanizePercentage }} of their memory"
+      - alert: QuorateDiskNearlyFull
+        expr: max(quorate_unfinished_stored_bytes / quorate_unfinished_stored_max_bytes) > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Unfinished tasks use {{ $value | humanizePercentage }} of their disk space"
+      - alert: QuorateDiskOverQuota
+        expr: quorate_disk_bytes / quorate_disk_max_bytes > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The files of {{ $labels.instance }} take {{ $value | humanizePercentage }} of its disk quota"
       - alert: QuorateTasksEvicted
         expr: max(increase(quorate_tasks_evicted_total[10m])) > 0
         labels: {severity: warning}

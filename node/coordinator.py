@@ -27,6 +27,7 @@ from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.server.listener import serve
 from quorate.gateway.tracing.active import NODE
 from quorate.gateway.tracing.active import start as start_tracing
+from quorate.node import disk
 from quorate.node.backups import BackupSettings, RegularBackups
 from quorate.node.capacity import connection_limit
 from quorate.node.config import Address
@@ -68,6 +69,7 @@ class NodeSettings:
     replica: ReplicaSettings
     http: Address
     defaults: SubmitDefaults
+    disk_limit: disk.DiskLimit = disk.DEFAULT
     allowed_hosts: frozenset[str] = frozenset()
     reports: Path | None = None  # The directory with the fault-injection reports to list.
     backups: BackupSettings | None = None  # None: this node makes no regular backups.
@@ -196,7 +198,7 @@ async def _node(settings: NodeSettings) -> AsyncIterator[Replica]:
 async def _start(settings: NodeSettings) -> Replica:
     with explained(settings.replica.raft_bind or _own_raft(settings), "--raft-bind"):
         try:
-            return await Replica.start(settings.replica)
+            return await Replica.start(disk.with_quota(settings.replica, settings.disk_limit))
         except StorageDamaged as error:
             announce(damaged=str(error))
             raise

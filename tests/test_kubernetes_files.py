@@ -136,3 +136,13 @@ async def test_the_autoscaler_reads_how_many_tasks_wait(quorate_cluster: MemoryC
     assert read == {"waiting": 3, "running": 0}
     names = re.findall(r"\w+", scaled["spec"]["advanced"]["scalingModifiers"]["formula"])
     assert set(names) == set(read)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("setting", "limit"), [("shareHosts=true", "26%"), ("diskBytesMax=8000000000", "8000000000")]
+)
+def test_the_chart_sets_the_disk_quota(setting: str, limit: str) -> None:
+    rendered = helm("template", "quorate", str(CHART), "--set-json", f"nodes.{setting}")
+
+    assert re.search(rf'"QUORATE_DISK_BYTES_MAX"\s+value: "{limit}"', rendered)

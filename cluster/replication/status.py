@@ -23,6 +23,7 @@ from quorate.cluster.raft.storage import Storage
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file, lost_entries
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.quota import unended_bytes_max
 
 
@@ -179,6 +180,13 @@ class Usage(NamedTuple):
     # Memory used by unfinished tasks. Above `unfinished_bytes_max`, submissions are refused.
     unfinished_bytes: int
     unfinished_bytes_max: int | None
+    disk_quotas: dict[str, int]  # Each member's `disk_bytes_max`.
+    # The same four numbers for the disk. The limits are None until a member has set a quota.
+    stored_bytes: int
+    stored_bytes_max: int | None
+    unfinished_stored_bytes: int
+    unfinished_stored_bytes_max: int | None
+    disk_bytes: int  # The size of all files.
     log_first: int
     log_last: int
     log_bytes: int
@@ -188,13 +196,20 @@ class Usage(NamedTuple):
 
 
 def usage(machine: StateMachine, log: Log, storage: Storage, *, damaged_files: int) -> Usage:
-    """Measure the state, the log and the snapshots."""
+    """Measure the state and the files."""
     most = machine.memory_bytes_max
+    disk = machine.state.disk
     return Usage(
         state_bytes=machine.bytes_used,
         state_bytes_max=most,
         unfinished_bytes=machine.bytes_unended,
         unfinished_bytes_max=None if most is None else unended_bytes_max(most),
+        disk_quotas=dict(disk.quotas),
+        stored_bytes=disk_quota.used(machine.state),
+        stored_bytes_max=disk.room if disk.quotas else None,
+        unfinished_stored_bytes=disk_quota.unended(machine.state),
+        unfinished_stored_bytes_max=unended_bytes_max(disk.room) if disk.quotas else None,
+        disk_bytes=_size(storage, storage.names()),
         log_first=log.first_index if len(log) else 0,
         log_last=log.last_index,
         log_bytes=_size(storage, segments.names(storage)),

@@ -6,6 +6,7 @@ versions depend on it, so add a new part at the end.
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.disk.part import DISK
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
 from quorate.cluster.state_machine.flow_control.pauses import PAUSES
@@ -41,4 +42,5 @@ PARTS = Parts(
     PAUSES,
     OUTPUT,
     WORKFLOWS,
+    DISK,
 )

@@ -39,7 +39,7 @@ class Refusal(StrEnum):
     IDEMPOTENCY_CONFLICT = "idempotency_conflict"
     IDEMPOTENCY_FULL = "idempotency_full"  # Too many idempotency keys are stored.
     TOO_LARGE = "too_large"  # A result, an error or a progress report is too large.
-    CLUSTER_FULL = "cluster_full"  # The memory quota for tasks is used up.
+    CLUSTER_FULL = "cluster_full"  # The memory or disk quota is used up.
     UPGRADE_PENDING = "upgrade_pending"  # The command needs a later state machine version.
     SCHEDULE_UNKNOWN = "schedule_unknown"
     SCHEDULES_FULL = "schedules_full"  # There are too many schedules.

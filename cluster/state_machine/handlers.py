@@ -2,6 +2,7 @@
 # ruff: noqa: F401 - importing a module makes its declarations.
 
 import quorate.cluster.state_machine.calendar
+import quorate.cluster.state_machine.disk.part
 import quorate.cluster.state_machine.event_queries
 import quorate.cluster.state_machine.flow_control.changes
 import quorate.cluster.state_machine.flow_control.pauses

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.payloads import (
     Stored,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.namespaces import Namespace
@@ -62,6 +63,7 @@ class State:
         "bytes_used",
         "calendar_offset_ms",
         "dated",
+        "disk",
         "events",
         "flow",
         "grace_until_ms",
@@ -138,6 +140,7 @@ class State:
         self.timers: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in wall time.
         self.dated: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in calendar time.
         self.keys = Keys()
+        self.disk = DiskUse()
         self.type_options = OptionsByType()
         self.unique_tasks = UniqueTasks()
         self.workflows = Workflows()

@@ -52,6 +52,7 @@ Version 4:
 - Duplicates depend on the tenant and on the queues that the submitter may see, and the period of a
   unique task ends when it is cancelled or deleted (`duplicates.py`).
 - The leader sets how long idempotency keys are kept, and refusals name them (`SetKeyRetention`).
+- The smallest of the members' disk quotas limits the tasks (`memory/disk_quota.py`).
 - A bulk action that searches for a text, an error or metadata examines fewer tasks in one entry
   (`filtered_actions.advance`).
 - The state remembers from where the clocks were set back. When they are corrected, schedules do not

@@ -114,7 +114,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Work):
 
         Raises:
             InvalidRequest: some fields are invalid; `errors` has a message for each of them.
-            ClusterFull: after `patience_seconds`, the memory quota for tasks was still used up.
+            ClusterFull: after `patience_seconds`, the memory or disk quota was still used up.
             QueueFull: the queue has reached its `max_length`.
             NoQuorum: the task was not submitted.
             OutcomeUnknown: the task may have been submitted. If you set an `id` or an

@@ -12,7 +12,7 @@ QuorateError
 │   ├── WorkerUnknown       the worker must register first
 │   ├── WorkerLost          the worker's session has ended: register again
 │   ├── LeaseLost           the lease has expired or was superseded: stop the task
-│   ├── ClusterFull         the memory quota for tasks is used up, and retries did not help
+│   ├── ClusterFull         the memory or disk quota is used up, and retries did not help
 │   ├── QueueFull           as many tasks wait in the queue as its `max_length` allows
 │   ├── LimitUnknown
 │   ├── LimitsFull          there are too many limits
@@ -79,7 +79,7 @@ class LeaseLost(RequestRefused):
 
 
 class ClusterFull(RequestRefused):
-    """The cluster's memory quota for tasks is used up. The request can be retried later."""
+    """The cluster's memory or disk quota is used up. The request can be retried later."""
 
 
 class QueueFull(RequestRefused):

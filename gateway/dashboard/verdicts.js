@@ -62,7 +62,7 @@ export function ofCluster(listed, history) {
 	const well = upToDate(listed);
 	const leader = well[0]?.cluster.leader;
 	const usual = leader
-		? (ofSilent(listed, well) ?? ofMemory(well) ?? ofDisks(well, leader) ?? ofLag(listed, well))
+		? (ofSilent(listed, well) ?? ofQuotas(well) ?? ofDisks(well, leader) ?? ofLag(listed, well))
 		: ofNoLeader(listed);
 	const trouble = ofOlderCopies(listed, leader) ?? usual ?? ofDamage(listed);
 	if (trouble) return { path: ["cluster"], ...trouble };
@@ -109,18 +109,20 @@ function ofSilent(listed, well) {
 	return warn(`${names(silent)} ${does} not answer. ${go}. Start ${it} again.`);
 }
 
-function ofMemory([{ cluster }]) {
-	const { unfinished_bytes: used, unfinished_bytes_max: most } = cluster;
-	const share = most ? used / most : 0;
+function ofQuotas([{ cluster }]) {
+	const shareOf = (used, most) => (most ? used / most : 0);
+	const memory = shareOf(cluster.unfinished_bytes, cluster.unfinished_bytes_max);
+	const disk = shareOf(cluster.unfinished_stored_bytes, cluster.unfinished_stored_bytes_max);
+	const [share, what] = disk > memory ? [disk, "disk"] : [memory, "memory"];
 	if (share < FILLING) return null;
-	const remedy = "Add workers, purge a queue, or raise --memory-bytes-max on all nodes.";
+	const remedy = `Add workers, purge a queue, or raise --${what}-bytes-max on all nodes.`;
 	const path = ["queues"];
 	if (share >= FULL)
-		return bad(`The memory for unfinished tasks is full, so new tasks are refused. ${remedy}`, {
+		return bad(`The ${what} for unfinished tasks is full, so new tasks are refused. ${remedy}`, {
 			path,
 		});
 	return warn(
-		`${Math.floor(share * 100)} % of the memory for unfinished tasks is used. When it is full, new tasks are refused. ${remedy}`,
+		`${Math.floor(share * 100)} % of the ${what} for unfinished tasks is used. When it is full, new tasks are refused. ${remedy}`,
 		{ path },
 	);
 }

@@ -103,12 +103,34 @@ def _node_metrics(service: Service) -> Iterator[Metric]:
             service.backups.interval_seconds,
         )
     yield from _member_metrics(status)
+    yield from _disk_space_metrics(usage, service.replica.settings.disk_bytes_max)
     yield from _disk_fault_metrics(status, usage)
     yield _histogram(
         "log_sync_duration_seconds",
         "Duration of fdatasync on the log.",
         service.replica.sync_seconds,
     )
+
+
+def _disk_space_metrics(usage: Usage, disk_bytes_max: int | None) -> Iterator[Metric]:
+    for name, description, value in (
+        ("disk_bytes", "Size of this node's files.", usage.disk_bytes),
+        ("disk_max_bytes", "Disk quota of this node.", disk_bytes_max),
+        ("stored_bytes", "Estimated disk space used by all tasks.", usage.stored_bytes),
+        ("stored_max_bytes", "Disk space that all tasks may use.", usage.stored_bytes_max),
+        (
+            "unfinished_stored_bytes",
+            "Estimated disk space used by unfinished tasks.",
+            usage.unfinished_stored_bytes,
+        ),
+        (
+            "unfinished_stored_max_bytes",
+            "Disk space that unfinished tasks may use.",
+            usage.unfinished_stored_bytes_max,
+        ),
+    ):
+        if value is not None:
+            yield gauge(name, description, value)
 
 
 def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]:
@@ -161,10 +183,11 @@ def _gateway_metrics(service: Service) -> Iterator[Metric]:
         "Tasks that have failed for good, without the children of other tasks.",
         service.notifier.dead_letters,
     )
-    yield counter(
+    yield counters(
         "tasks_evicted",
-        "Finished tasks that were removed before their retention was over, to free memory.",
-        service.notifier.evictions.count,
+        "Finished tasks that were removed before their retention was over, by the limit reached.",
+        "limit",
+        service.notifier.evictions.counts,
     )
     yield gauge("event_readers", "Clients that are reading /events.", len(service.readers))
     yield from _response_metrics(measures)

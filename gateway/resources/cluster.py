@@ -89,6 +89,7 @@ class _ShownMember(TypedDict):
     last_contact: Seconds | None
     reachable: bool
     waits_for: list[str]
+    disk_bytes_max: Count | None
 
 
 class ClusterResponse(TypedDict):
@@ -110,7 +111,12 @@ class ClusterResponse(TypedDict):
     state_bytes_max: Count | None
     unfinished_bytes: Count
     unfinished_bytes_max: Count | None
+    stored_bytes: Count
+    stored_bytes_max: Count | None
+    unfinished_stored_bytes: Count
+    unfinished_stored_bytes_max: Count | None
     disk_bytes: Count
+    disk_bytes_max: Count | None
     damaged_files: Count
     lost_backups: Count
     sync_seconds: Seconds | None
@@ -182,7 +188,7 @@ def _own_view(service: Service) -> ClusterResponse:
         "leader": status.leader,
         "commit_index": status.commit_index,
         "applied_index": status.applied_index,
-        "members": [_member(member) for member in status.members],
+        "members": [_member(each, usage.disk_quotas.get(each.id)) for each in status.members],
         "quorum": status.has_quorum,
         "state_hash": status.state_hash,
         "cluster_time": status.cluster_time_ms,
@@ -194,7 +200,12 @@ def _own_view(service: Service) -> ClusterResponse:
         "state_bytes_max": usage.state_bytes_max,
         "unfinished_bytes": usage.unfinished_bytes,
         "unfinished_bytes_max": usage.unfinished_bytes_max,
-        "disk_bytes": usage.log_bytes + usage.snapshot_bytes,
+        "stored_bytes": usage.stored_bytes,
+        "stored_bytes_max": usage.stored_bytes_max,
+        "unfinished_stored_bytes": usage.unfinished_stored_bytes,
+        "unfinished_stored_bytes_max": usage.unfinished_stored_bytes_max,
+        "disk_bytes": usage.disk_bytes,
+        "disk_bytes_max": min(usage.disk_quotas.values(), default=None),
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
@@ -202,7 +213,7 @@ def _own_view(service: Service) -> ClusterResponse:
     }
 
 
-def _member(member: MemberStatus) -> _ShownMember:
+def _member(member: MemberStatus, disk_bytes_max: int | None) -> _ShownMember:
     return {
         "id": member.id,
         "raft": member.raft,
@@ -212,6 +223,7 @@ def _member(member: MemberStatus) -> _ShownMember:
         "last_contact": _seconds(member.last_contact_seconds),
         "reachable": member.is_reachable,
         "waits_for": list(member.waits_for),
+        "disk_bytes_max": disk_bytes_max,
     }
 
 

@@ -79,7 +79,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "expectation_failed": ProblemType(417, "The Expect header is not supported"),
     "invalid": ProblemType(422, "Invalid fields in the request"),
     "upgrade_required": ProblemType(426, "This path accepts only WebSocket connections"),
-    "cluster_full": ProblemType(429, "The memory quota for tasks is used up"),
+    "cluster_full": ProblemType(429, "The memory or disk quota is used up"),
     "idempotency_full": ProblemType(429, "Too many idempotency keys are remembered"),
     "operations_full": ProblemType(429, "Too many unfinished operations"),
     "queue_full": ProblemType(429, "The queue has reached its maximum length"),

@@ -167,10 +167,11 @@ def _show(view: Object, *, wants_json: bool) -> None:
         echo(as_json(view))
         return
     print_object({name: value for name, value in view.items() if name != "members"})
+    quota = ("disk_bytes_max",) if view.get("disk_bytes_max") else ()
     print_table(
         view["members"],
-        ("id", "role", "raft", "http", "reachable", "match_index", "last_contact"),
-        least_first=("last_contact", "match_index", "raft", "http"),
+        ("id", "role", "raft", "http", "reachable", "match_index", "last_contact", *quota),
+        least_first=("last_contact", "match_index", *quota, "raft", "http"),
     )
     for member in view["members"]:
         for other in member.get("waits_for", ()):

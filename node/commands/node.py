@@ -23,6 +23,7 @@ from quorate.node.commands.options import (
     SECONDS_MAX,
     Number,
     allowed_hosts_option,
+    disk_option,
     http_tls_options,
     log_level_option,
     memory_option,
@@ -37,6 +38,7 @@ from quorate.node.config import (
     refuse_open_bind,
 )
 from quorate.node.coordinator import NodeSettings, run_node
+from quorate.node.disk import DiskLimit
 from quorate.node.http_security import node_security
 from quorate.node.logs import configure_logging
 from quorate.node.memory import memory_bytes_default
@@ -149,6 +151,7 @@ from quorate.node.runtime import run
 )
 @http_tls_options
 @memory_option
+@disk_option("this node")
 @allowed_hosts_option
 @log_level_option
 def node(*, node_id: str, log_level: str, **options: Any) -> int:
@@ -182,6 +185,7 @@ def _settings(
     reports: Path | None,
     backups: BackupSettings | None,
     memory_bytes_max: int | None,
+    disk_bytes_max: DiskLimit,
     allowed_hosts: str,
     **others: Any,
 ) -> NodeSettings:
@@ -211,6 +215,7 @@ def _settings(
         allowed_hosts=parse_hosts(allowed_hosts),
         reports=reports,
         backups=backups,
+        disk_limit=disk_bytes_max,
         authenticator=authenticator,
         tls=https,
     )

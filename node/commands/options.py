@@ -12,6 +12,7 @@ import click
 
 from quorate.gateway.client.declarations import parse_rate
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
+from quorate.node import disk
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -132,6 +133,20 @@ memory_option = option(
     type=click.IntRange(MEMORY_BYTES_MIN, BYTES_MAX),
     help="Bytes that all tasks may use on each node; default: a third of the memory, up to 4 GiB.",
 )
+
+
+def disk_option(user: str) -> Callable[[F], F]:
+    """The option `disk_bytes_max`. *user* says who uses the space."""
+    return option(
+        "--disk-bytes-max",
+        variable=disk.VARIABLE,
+        type=disk.parse_limit,
+        metavar="BYTES",
+        default=f"{disk.DEFAULT.number}%",
+        show_default=True,
+        help=f"Disk space for {user}: bytes, or a percentage of what is free at the first start.",
+    )
+
 
 allowed_hosts_option = option(
     "--allowed-hosts",

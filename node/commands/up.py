@@ -14,10 +14,12 @@ from quorate.node.commands.options import (
     LEASE_SECONDS_MIN,
     SECONDS_MAX,
     Number,
+    disk_option,
     json_option,
     memory_option,
     option,
 )
+from quorate.node.disk import DiskLimit
 from quorate.node.local.child_process import PROGRAM
 from quorate.node.local.narration import HumanNarrator, JsonNarrator
 from quorate.node.local.up import UpSettings, run_up
@@ -75,6 +77,7 @@ from quorate.node.local.up import UpSettings, run_up
     help="Seconds without a heartbeat until a worker loses its tasks; default: 15, 3 with --demo.",
 )
 @memory_option
+@disk_option("all nodes")
 @click.option(
     "--demo", "wants_demo", is_flag=True, help="Submit tasks, kill the leader and start it again."
 )
@@ -90,6 +93,7 @@ def up(
     wants_reload: bool,
     lease_seconds: float | None,
     memory_bytes_max: int | None,
+    disk_bytes_max: DiskLimit,
     wants_demo: bool,
     ends_after_demo: bool,
     wants_json: bool,
@@ -120,6 +124,7 @@ def up(
         # frequent, so the demo waits less.
         lease_seconds=lease_seconds or (3.0 if wants_demo else 15.0),
         memory_bytes_max=memory_bytes_max,
+        disk_limit=disk_bytes_max,
         wants_demo=wants_demo,
         ends_after_demo=ends_after_demo,
     )

@@ -149,10 +149,12 @@ class Child:
         on_line: OnLine,
         on_exit: OnExit,
         program: Sequence[str] = QUORATE,
+        variables: dict[str, str] | None = None,
     ) -> Child:
         """Run `quorate ARGUMENTS` in a new session, so that Ctrl-C reaches only the parent.
 
         *program* replaces `quorate`. It is a module name, followed by any leading arguments.
+        *variables* are added to the environment.
         """
         announcements = Announcements()
         # Create the pipe here. If asyncio created it, asyncio would not report the child's exit
@@ -168,7 +170,7 @@ class Child:
                 stderr=asyncio.subprocess.STDOUT,
                 start_new_session=True,
                 pass_fds=(announcements.write_end,),
-                env=_environment(announcements.write_end),
+                env=_environment(announcements.write_end) | (variables or {}),
             )
         except BaseException:
             os.close(output)

@@ -20,6 +20,7 @@ from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.settings import ELECTION_SECONDS
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.failover import Object
+from quorate.node import disk
 from quorate.node.local.child_process import QUORATE, Child
 from quorate.node.local.ports import HOST, PassedOver, passed_over, reserve_places
 from quorate.node.memory import memory_bytes_default
@@ -103,6 +104,7 @@ class LocalSettings:
     election_seconds: float = ELECTION_SECONDS
     # Each node's memory quota. If None, `memory_bytes_default` computes it.
     memory_bytes_max: int | None = None
+    disk_limit: disk.DiskLimit = disk.DEFAULT  # For all nodes together.
     reports: Path | None = None  # See `quorate node --reports`.
     node_program: tuple[str, ...] = QUORATE  # The program that nodes run. See `Child.start`.
 
@@ -113,6 +115,8 @@ class LocalCluster:
     def __init__(self, settings: LocalSettings, listener: OutputListener | None = None) -> None:
         self.settings = settings
         self.listener = listener or Silent()
+        # This is no flag, because `programs` may name a release that does not know it.
+        self._variables = {disk.VARIABLE: str(disk.divided(settings.disk_limit, settings.nodes))}
         reservations = ExitStack()
         self._free_ports = weakref.finalize(self, reservations.close)
         self.places = reserve_places(
@@ -360,6 +364,7 @@ class LocalCluster:
             on_line=self._on_line,
             on_exit=self.listener.on_exit,
             program=self.programs.get(name, usual),
+            variables=self._variables if name in self.places else None,
         )
         self.children[name] = child
         return child

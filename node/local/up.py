@@ -19,6 +19,7 @@ from pathlib import Path
 
 from quorate.cluster.errors import ConfigurationError, QuorateError
 from quorate.cluster.raft.identity import is_unclaimed
+from quorate.node import disk
 from quorate.node.local.application import Application
 from quorate.node.local.cluster import LocalCluster, LocalSettings, ProcessDied, raft_port_for
 from quorate.node.local.demo import Demo, curl_commands
@@ -41,6 +42,7 @@ class UpSettings:
     http_port: int
     lease_seconds: float = 15.0
     memory_bytes_max: int | None = None
+    disk_limit: disk.DiskLimit = disk.DEFAULT  # For all nodes together.
     modules: tuple[str, ...] = ()
     wants_reload: bool = False
     wants_demo: bool = False
@@ -101,6 +103,7 @@ async def run_up(settings: UpSettings, narrator: Narrator) -> int:
                 keep_logs=True,
                 lease_seconds=settings.lease_seconds,
                 memory_bytes_max=settings.memory_bytes_max,
+                disk_limit=settings.disk_limit,
                 reports=Path(),  # `quorate chaos run` writes reports to its working directory.
             ),
             reporter,

@@ -101,6 +101,15 @@ def test_a_dead_node_is_to_be_started_again(tab: Page) -> None:
     )
 
 
+def test_a_full_disk_names_its_limit(tab: Page) -> None:
+    full = node("node1", unfinished_stored_bytes=99, unfinished_stored_bytes_max=100)
+
+    colour, text = verdict(tab, "ofCluster", nodes(full), NO_HISTORY)
+
+    assert colour == "bad"
+    assert "raise --disk-bytes-max" in text
+
+
 def test_a_full_memory_refuses_tasks(tab: Page) -> None:
     colour, text = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=99)), NO_HISTORY)
     nearly = verdict(tab, "ofCluster", nodes(node("node1", unfinished_bytes=85)), NO_HISTORY)

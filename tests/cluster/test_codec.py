@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.commands import (
     Signed,
     Tick,
 )
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -200,6 +201,7 @@ WRITTEN = {
     Submit((), ("a*",)): "93019091a2612a",
     SubmitEach((), ("a*",)): "93269091a2612a",
     SetKeyRetention(1_000): "9227cd03e8",
+    SetDiskQuota("n", 1_000): "9331a16ecd03e8",
     Emit("a", 1, 2, (b"v",)): "9629a161010291c40176a764656661756c74",
     KeepLogs("a", 1, 2, (b"v",)): "962aa161010291c40176a764656661756c74",
     NoteChange("member added", "n4"): "9324ac6d656d626572206164646564a26e34",

@@ -21,6 +21,10 @@ tests:
       - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0 1x89"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "60x90"}
       - {series: 'quorate_tasks_evicted_total{instance="a"}', values: "4x90"}
+      - {series: 'quorate_unfinished_stored_bytes{instance="a"}', values: "70x90"}
+      - {series: 'quorate_unfinished_stored_max_bytes{instance="a"}', values: "100x90"}
+      - {series: 'quorate_disk_bytes{instance="a"}', values: "90x90"}
+      - {series: 'quorate_disk_max_bytes{instance="a"}', values: "100x90"}
       - {series: 'quorate_idempotency_keys{instance="a"}', values: "60x90"}
       - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x90"}
       - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "40x90"}
@@ -65,6 +69,10 @@ tests:
       - {series: 'quorate_slow_disk_transfers_total{instance="a"}', values: "0x20 1x9"}
       - {series: 'quorate_state_bytes{instance="a"}', values: "80x30"}
       - {series: 'quorate_tasks_evicted_total{instance="a"}', values: "0+1x30"}
+      - {series: 'quorate_unfinished_stored_bytes{instance="a"}', values: "90x30"}
+      - {series: 'quorate_unfinished_stored_max_bytes{instance="a"}', values: "100x30"}
+      - {series: 'quorate_disk_bytes{instance="a"}', values: "110x30"}
+      - {series: 'quorate_disk_max_bytes{instance="a"}', values: "100x30"}
       - {series: 'quorate_idempotency_keys{instance="a"}', values: "80x30"}
       - {series: 'quorate_idempotency_keys_max{instance="a"}', values: "100x30"}
       - {series: 'quorate_idempotency_key_bytes{instance="a"}', values: "60x30"}
@@ -110,6 +118,8 @@ tests:
           - {labels: '{alertname="QuorateDiskTooSlow"}', value: 1}
           - {labels: '{alertname="QuorateLeaderDiskSlow"}', value: 1}
           - {labels: '{alertname="QuorateMemoryNearlyFull"}', value: 1}
+          - {labels: '{alertname="QuorateDiskNearlyFull"}', value: 1}
+          - {labels: '{alertname="QuorateDiskOverQuota"}', value: 1}
           - {labels: '{alertname="QuorateTasksEvicted"}', value: 1}
           - {labels: '{alertname="QuorateManyIdempotencyKeys"}', value: 1}
           - {labels: '{alertname="QuorateRequestsRefused"}', value: 1}

@@ -25,8 +25,12 @@ nodes:
   resources:
     requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 2Gi}
-  # The disk needs at least as much as the memory limit, plus 200 MiB.
+  # Waiting tasks can fill about a third of the volume (docs/sizing.md).
   storage: 10Gi
+  # The disk quota of each node, in bytes or as a percentage. By default it is 80% of what is free
+  # at the first start, divided by `replicas` with `shareHosts`. Set it if volumes are directories
+  # on the host's disk, as with local-path, because a node then sees the whole disk.
+  diskBytesMax: ""
   # A class with fast local or network disks; empty for the default of the Kubernetes cluster.
   storageClass: ""
   # Allow several nodes on one host. Use this only for tests: if the host fails, the cluster fails.

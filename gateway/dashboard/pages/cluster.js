@@ -87,6 +87,7 @@ function column(node, listed) {
 				),
 				row("Disk sync", disk(view)),
 				row("Memory", memory(view.state_bytes ?? 0, view.state_bytes_max)),
+				row("Stored", memory(view.stored_bytes ?? 0, view.stored_bytes_max)),
 				row("Disk", bytes(view.disk_bytes ?? 0)),
 				row(
 					"Clock",

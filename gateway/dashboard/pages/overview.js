@@ -199,6 +199,8 @@ function node({ id, url, cluster, error }) {
 			cluster.unfinished_bytes_max * FILLING < cluster.unfinished_bytes &&
 				cluster.unfinished_bytes_max &&
 				fact("Unfinished", memory(cluster.unfinished_bytes, cluster.unfinished_bytes_max)),
+			cluster.stored_bytes_max &&
+				fact("Stored", memory(cluster.stored_bytes, cluster.stored_bytes_max)),
 		),
 	);
 }

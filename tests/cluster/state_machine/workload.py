@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.commands import (
     Signed,
     Tick,
 )
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -23,6 +24,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetQueue,
 )
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
@@ -105,6 +107,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands.insert(0, RaiseVersion(rng.choice(VERSIONS)))
         if index == count // 3:  # The rest of the log can have every command.
             commands.append(RaiseVersion(VERSIONS[-1]))
+        if index == count - count // 10:  # Tasks then take all the disk space that they may.
+            commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
         if index == count - count // 20:  # Whatever the seed, the memory becomes full.
             commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
         yield _applied(machine, commands, index, cluster_ms)
@@ -125,6 +129,8 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
                 Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), runs_steps=True),
                 Offer(name, 1, 2, is_standing=True),
             ]
+        if index == count - count // 10:  # Tasks then take all the disk space that they may.
+            commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
         cluster_ms = machine.cluster_time_ms + rng.choices((0, 300, 16_000), (30, 30, 1))[0]
         yield _applied(machine, commands, index, cluster_ms)
 

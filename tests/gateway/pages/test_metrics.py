@@ -258,11 +258,14 @@ async def test_the_documentation_names_every_number_and_no_other(
     section = DOCUMENTED.read_text().partition("## Metrics")[2].partition("\n## ")[0]
     rows = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `quorate_")]
 
-    # The metrics added below are absent, because this replica has no memory limit and makes no
+    # The metrics added below are absent, because this replica has no quotas and makes no
     # regular backups.
     assert {name for row in rows for name in re.findall(r"quorate_\w+", row)} == told | {
         "quorate_state_bytes_max",
         "quorate_state_max_bytes",
+        "quorate_disk_max_bytes",
+        "quorate_stored_max_bytes",
+        "quorate_unfinished_stored_max_bytes",
         "quorate_backup_age_seconds",
         "quorate_backup_interval_seconds",
     }

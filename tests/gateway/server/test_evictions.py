@@ -14,9 +14,11 @@ def test_evictions_are_counted_and_logged_once_a_minute(caplog):
 
     notifier.dispatch(removed(1, 0), removed(2, 0, None))
     notifier.dispatch(removed(3, 0), removed(3, 0))
-    notifier.dispatch(removed(4, 59_999))
+    notifier.dispatch(removed(4, 59_999), removed(4, 59_999, "evicted_from_disk"))
     notifier.dispatch(removed(5, 60_000))
 
-    assert (notifier.evictions.count, notifier.event_counts["removed"]) == (4, 5)
-    assert [record.args for record in caplog.records] == [(2,), (4,)]
+    assert notifier.evictions.counts == {"memory": 4, "disk": 1}
+    assert notifier.event_counts["removed"] == 6
+    assert [each.args[:2] for each in caplog.records] == [("memory", 2), ("disk", 1), ("memory", 4)]
+    assert "from the queue default); raise --disk-bytes-max" in caplog.text
     assert "removed before their retention is over" in caplog.text

@@ -56,6 +56,11 @@ spec:
               "QUORATE_HTTP" "0.0.0.0:5000"
               "QUORATE_DATA" "/data/node"
               "QUORATE_SECRET_FILE" "/secret/cluster" }}
+            {{- if .Values.nodes.diskBytesMax }}
+            {{- $_ := set $settings "QUORATE_DISK_BYTES_MAX" .Values.nodes.diskBytesMax }}
+            {{- else if .Values.nodes.shareHosts }}
+            {{- $_ := set $settings "QUORATE_DISK_BYTES_MAX" (printf "%d%%" (div 80 (max 1 .Values.nodes.replicas))) }}
+            {{- end }}
             {{- if .Values.tokensSecret }}
             {{- $_ := set $settings "QUORATE_TOKENS_FILE" "/tokens/tokens.toml" }}
             {{- end }}
