@@ -112,6 +112,20 @@ def inline_size(payload: Payload | None) -> int:
     return len(payload) if isinstance(payload, bytes) else 0
 
 
+def stored_size(payload: Payload | None) -> int:
+    """How many bytes of the content are outside the state."""
+    if payload is None or isinstance(payload, bytes):
+        return 0
+    if isinstance(payload, Stored):
+        return payload.size
+    return sum([stored_size(part) for part in payload.parts])
+
+
+def new_stored_size(content: bytes | None) -> int:
+    """The `stored_size` that a command's body will have, from `STORED_FROM` on."""
+    return len(content) if content is not None and len(content) > INLINE_BYTES_MAX else 0
+
+
 def is_same(kept: Payload | None, given: bytes) -> bool:
     """Whether a command repeats a payload. This reads no body."""
     if isinstance(kept, Stored):

@@ -1,4 +1,4 @@
-"""The members' disk quotas: their command, their section of a snapshot, and the invariants."""
+"""The members' disk quotas: their command, and their section of a snapshot."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import ClassVar
 
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.disk.invariants import check
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records.disk_use import DISK_QUOTA_FROM
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -49,6 +50,11 @@ def _load(loading: Loading, *rows: Row) -> None:
         loading.state.disk.set_quota(node, bytes_max)
 
 
+def _count_shared(loading: Loading) -> None:
+    for shared in loading.state.workflows.shared.values():
+        loading.state.disk.count_shared(shared, 1)
+
+
 def _forget_members(state: State) -> None:
     for node in list(state.disk.quotas):
         state.disk.set_quota(node, None)
@@ -57,8 +63,9 @@ def _forget_members(state: State) -> None:
 DISK = Part(
     records=None,
     sections=(Section("disk_quotas", _dump, _load),),
-    free=None,
-    check=None,
+    loaded=_count_shared,
+    free=lambda state: state.disk.drain(),
+    check=check,
     bytes_used=None,
     new_cluster=_forget_members,
 )

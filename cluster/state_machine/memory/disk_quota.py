@@ -1,14 +1,17 @@
 """The disk quota of tasks: how much is left, and what is evicted when it is used up.
 
-`quota.py` divides `DiskUse.room` into the same eighths as the memory, and applies both limits.
+`DiskUse.room` is divided into the same parts as the memory. `quota.py` applies both limits.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State
 
+PARTS: Final = 8
 EVICTED: Final = "evicted_from_disk"  # The reason in the event of an evicted task.
 # What is in memory is on the disk too: in the last snapshot, and in the one being written.
 _SNAPSHOTS: Final = 2
@@ -22,3 +25,56 @@ def used(state: State) -> int:
 def unended(state: State) -> int:
     """The part of `used` that no eviction can free."""
     return used(state) - state.disk.bytes_ended - _SNAPSHOTS * state.bytes_ended
+
+
+def need_of(memory: int, stored: int) -> int:
+    """By how much `used` grows with these bytes of memory and of stored bodies."""
+    return stored + _SNAPSHOTS * memory
+
+
+def left(state: State, parts: int) -> int:
+    """By how much unfinished tasks may grow within this many parts. It may be negative.
+
+    Ended tasks make room, so they matter only while their eviction lags behind.
+    """
+    room = state.disk.room
+    within = room // PARTS * parts - unended(state)
+    return within if used(state) <= room else min(within, 0)
+
+
+def refuse(state: State, memory: int, stored: int, parts: int, what: str) -> Refused | None:
+    """A refusal unless unfinished tasks may grow by these bytes. *what* begins its message."""
+    need = need_of(memory, stored)
+    if need <= 0 or not state.disk.quotas or need <= left(state, parts):
+        return None
+    return Refused(
+        Refusal.CLUSTER_FULL,
+        f"{what} {need:,} bytes of disk space, and {max(0, left(state, parts)):,} are left; "
+        f"{limit_text(state)}: try again when some tasks have ended",
+    )
+
+
+def limit_text(state: State) -> str:
+    """Names the limit, and the member that it comes from. The error of a task may contain this."""
+    bytes_max, node = min([(size, node) for node, size in state.disk.quotas.items()])
+    return (
+        f"all tasks may take {state.disk.room:,} of the {bytes_max:,} that {node} allows "
+        "(disk_bytes_max)"
+    )
+
+
+def next_evicted(state: State, oldest: Task) -> Task | None:
+    """The first task of the largest history, or *oldest*, which would be evicted to free memory.
+
+    What is in no history is not counted by queue, so it competes as if it were one queue.
+    """
+    disk = state.disk
+    largest = disk.ranking.first
+    if largest is None or (largest.key[0] and not is_dead_letter(oldest)):
+        return oldest
+    ended = 0
+    for namespace in state.namespaces.values():
+        ended += sum([n for status, n in namespace.tally.by_status.items() if status.is_final])
+    memory = state.bytes_ended // ended  # The average of a task.
+    rest = need_of(memory * (ended - disk.history_tasks), disk.bytes_ended - disk.history_bytes)
+    return oldest if rest > need_of(memory * largest.count, largest.size) else largest.tasks.first

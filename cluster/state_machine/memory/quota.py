@@ -1,17 +1,21 @@
-"""The memory quota of tasks: what is refused and what is evicted when it is used up.
+"""The quotas of tasks: what is refused and what is evicted when memory or disk is used up.
 
 Tasks that have not ended may use six eighths of `memory_bytes_max`; beyond that, submissions are
 refused. When total use exceeds seven eighths, ended tasks are evicted, starting with those that
 ended first. The eighth between these two thresholds is therefore available for recently ended tasks
 and their results. The last eighth is headroom for data that is never refused: leases, results,
 errors and workers.
+
+The same holds for the disk (`disk_quota.py`). *stored* is always the size of new stored bodies.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
@@ -20,7 +24,7 @@ from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
-_PARTS: Final = 8  # `memory_bytes_max` is divided into this many parts.
+_PARTS: Final = disk_quota.PARTS  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # If unfinished tasks use more parts than this, the exceptions of further failed attempts are not
 # stored.
@@ -38,27 +42,38 @@ def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> R
     but are not reserved.
     """
     need = sizes.KEY_BYTES * keys
+    stored = 0
     for new in tasks:
         need += sizes.new_task_bytes(new, state.machine_version)
+        stored += payloads.new_stored_size(new.payload)
     refused = claim_bytes(
-        state, need + later, what="tasks to come need", cause=("no_memory_for_tasks",)
+        state,
+        need + later,
+        what="tasks to come need",
+        cause=("no_memory_for_tasks",),
+        stored=stored,
     )
     if refused is None:
         state.bytes_used -= later
     return refused
 
 
-def claim_bytes(state: State, need: int, *, what: str, cause: tuple[str, ...]) -> Refused | None:
+def claim_bytes(
+    state: State, need: int, *, what: str, cause: tuple[str, ...], stored: int = 0
+) -> Refused | None:
     """Reserve *need* bytes for tasks or other records, or return a refusal.
 
     *what* is the beginning of the refusal's message, and *cause* that of `Refused.cause`.
+    *stored* bytes must fit on the disk, but are not reserved.
     """
     most = state.memory_bytes_max
     unended = state.bytes_used - state.bytes_ended
     left = min(unended_bytes_max(most) - unended, most - state.bytes_used)
     if need <= left or need <= 0:
-        state.bytes_used += need
-        return None
+        refused = disk_quota.refuse(state, need, stored, _PARTS_UNENDED, what)
+        if refused is None:
+            state.bytes_used += need
+        return refused
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {max(0, left):,} are left of the {most:,} that "
@@ -86,9 +101,9 @@ def shorter_retention(state: State) -> str:
     return f"keep keys for less than {seconds:,} s (--idempotency-seconds)"
 
 
-def unended_bytes_max(memory_bytes_max: int) -> int:
-    """How much memory unfinished tasks may use."""
-    return memory_bytes_max // _PARTS * _PARTS_UNENDED
+def unended_bytes_max(bytes_max: int) -> int:
+    """How much of the memory or the disk space for tasks the unfinished ones may use."""
+    return bytes_max // _PARTS * _PARTS_UNENDED
 
 
 def is_left(state: State, size: int) -> bool:
@@ -96,23 +111,24 @@ def is_left(state: State, size: int) -> bool:
     return state.bytes_used + size <= state.memory_bytes_max
 
 
-def is_left_for_details(state: State, size: int) -> bool:
+def is_left_for_details(state: State, size: int, stored: int) -> bool:
     """Whether a task may grow by *size* bytes for optional data, such as exceptions.
 
     The limit is lower than for other data, so that many failing tasks do not use up the memory for
     submissions.
     """
-    return size <= left_for_details(state)
+    fits_disk = disk_quota.need_of(size, stored) <= disk_quota.left(state, _PARTS_DETAILED)
+    return fits_disk and size <= _left(state, _PARTS_DETAILED)
 
 
 def left_for_details(state: State) -> int:
     """By how many bytes optional data may grow. It is negative if there is too much already."""
-    return _left(state, _PARTS_DETAILED)
+    return min(_left(state, _PARTS_DETAILED), disk_quota.left(state, _PARTS_DETAILED))
 
 
 def left_for_output(state: State) -> int:
     """By how many bytes the output of tasks may grow. It leaves the headroom free."""
-    return _left(state, _PARTS_KEPT)
+    return min(_left(state, _PARTS_KEPT), disk_quota.left(state, _PARTS_KEPT))
 
 
 def is_left_for_copy(state: State, size: int) -> bool:
@@ -120,14 +136,19 @@ def is_left_for_copy(state: State, size: int) -> bool:
     return state.bytes_used - state.bytes_ended + size <= state.memory_bytes_max
 
 
-def refuse_steps(state: State, need: int, what: str) -> Refused | None:
+def refuse_progress(state: State, need: int, stored: int) -> Refused | None:
+    """A refusal unless the disk has room for a progress report."""
+    return disk_quota.refuse(state, need, stored, _PARTS, "the progress needs")
+
+
+def refuse_steps(state: State, need: int, stored: int, what: str) -> Refused | None:
     """A refusal unless *need* bytes are left for steps and children. Nothing is reserved.
 
     They may use more than submissions, so that started work can end when the cluster is full.
     """
     left = max(0, _left(state, _PARTS_KEPT))
     if need <= left:
-        return None
+        return disk_quota.refuse(state, need, stored, _PARTS_KEPT, what)
     return Refused(
         Refusal.CLUSTER_FULL,
         f"{what} {need:,} bytes, and {left:,} are left of the {state.memory_bytes_max:,} that "
@@ -141,14 +162,23 @@ def _left(state: State, parts_unended: int) -> int:
     return min(most // _PARTS * parts_unended - unended, most - state.bytes_used)
 
 
-def next_evicted(state: State) -> Task | None:
-    """The next task to evict, or None if memory use is within the eviction threshold.
+def is_memory_short(state: State) -> bool:
+    """Whether ended tasks must be evicted to free memory."""
+    return state.bytes_used > state.memory_bytes_max // _PARTS * _PARTS_KEPT
 
-    Tasks are evicted in the order in which they ended, but dead letters are evicted only when no
-    other ended task is left.
-    """
-    if state.bytes_used <= state.memory_bytes_max // _PARTS * _PARTS_KEPT:
+
+def next_evicted(state: State) -> Task | None:
+    """The next task to evict, or None if memory and disk are within the eviction threshold."""
+    if is_memory_short(state):
+        return _oldest(state)
+    if disk_quota.used(state) <= state.disk.room // _PARTS * _PARTS_KEPT:
         return None
+    oldest = _oldest(state)
+    return None if oldest is None else disk_quota.next_evicted(state, oldest)
+
+
+def _oldest(state: State) -> Task | None:
+    """The task that ended first. It is a dead letter only if no other ended task is left."""
     for first in (_first_ended, _first_dead):
         tasks = [task for task in map(first, state.namespaces.values()) if task is not None]
         if tasks:
@@ -201,6 +231,7 @@ def _leave_spec(state: State, spec: SharedSpec) -> None:
 
 def count_out(state: State, task: Task) -> None:
     """Subtract a removed task from `bytes_used`, with any shared records that only it used."""
+    state.disk.count_task(task, -1)
     size = sizes.task_bytes(task)
     if task.status.is_final:
         state.bytes_ended -= size

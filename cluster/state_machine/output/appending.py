@@ -1,6 +1,6 @@
 """Appends to the output and the logs of tasks.
 
-A batch is never refused for lack of memory, because the run's outcome waits for it. The oldest
+A batch is never refused for lack of room, because the run's outcome waits for it. The oldest
 values are dropped instead.
 """
 
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.output.commands import (
     Emit,
     KeepLogs,
 )
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -59,6 +59,7 @@ def emit(state: State, command: Emit) -> Appended | Refused:
 
     if run.output is None or run.output.lease_token != command.lease_token:
         state.bytes_used += sizes.STREAM_BYTES - sizes.stream_bytes(run.output)
+        state.disk.bytes_used -= disk_use.stream_bytes(run.output)
         run.output = Stream(command.lease_token)
     if command.steps or run.steps is not None:
         step_output.sources_of(state, run, run.output)
@@ -113,7 +114,7 @@ def _append(
     state: State, stream: Stream, command: Emit | KeepLogs, size_max: int, left: int, run: Run
 ) -> Appended:
     """Append what is new. The stream may grow by *left* bytes, and up to *size_max*."""
-    size, dropped, memory = stream.size, stream.dropped, stream.memory
+    size, dropped, memory, stored = stream.size, stream.dropped, stream.memory, stream.stored
     # Each lease can add its offset, and snapshots hold only numbers of 64 bits.
     first = min(stream.start + command.offset, max(stream.end, 2 * OFFSET_MAX))
     if first > stream.end:
@@ -126,6 +127,7 @@ def _append(
     stream.trim(min(size_max, size + max(0, left)))
     stream.store_buffer(state.store)
     state.bytes_used += stream.memory - memory
+    state.disk.bytes_used += stream.stored - stored
     return Appended(len(new), stream.dropped - dropped)
 
 

@@ -160,6 +160,7 @@ class Steps:
         "signal_counts",
         "signal_ids",
         "size",
+        "stored",
         "wait",
     )
 
@@ -175,6 +176,7 @@ class Steps:
         self.shared = 0  # How many steps have a shared outcome.
         self.size = 0  # What `STEPS_BYTES_MAX` limits.
         self.memory = 0  # As `sizes.steps_bytes` estimates it.
+        self.stored = 0  # The size of the stored bodies, without those of shared outcomes.
         self.wait: Wait | None = None
         self.restarts = 0
         self.discarded: dict[str, int] | None = None  # See `StepPage`.

@@ -41,6 +41,7 @@ class Stream:
         "sources",
         "spans",
         "start",
+        "stored",
     )
 
     def __init__(self, lease_token: int) -> None:
@@ -53,6 +54,7 @@ class Stream:
         self._base = 0
         self._ends = array("Q")
         self.spans: list[Span] = []  # Several of them may be parts of one body.
+        self.stored = 0  # The size of these bodies, including values that were dropped.
         self._span_ends: list[int] = []  # Counted like `_ends`.
 
     def __len__(self) -> int:
@@ -106,6 +108,8 @@ class Stream:
     def _add_span(self, span: Span) -> None:
         assert not self._content, "stored values must come before those in the buffer"
         end = self._buffer_begin + span.end - span.begin
+        if not self.spans or self.spans[-1].body != span.body:
+            self.stored += span.body.size
         if self.spans and (self.spans[-1].body, self.spans[-1].end) == (span.body, span.begin):
             span = Span(span.body, self.spans.pop().begin, span.end)
             self._span_ends.pop()
@@ -127,6 +131,9 @@ class Stream:
         base = self._base + freed
         del self._content[: max(0, base - self._buffer_begin)]
         gone = bisect_right(self._span_ends, base)
+        if gone:  # The first span that stays may keep a body of those that go.
+            self.stored -= bodies_size(self.spans[: gone + 1])
+            self.stored += bodies_size(self.spans[gone : gone + 1])
         del self._ends[:count], self.spans[:gone], self._span_ends[:gone]
         if self.spans:
             self.spans[0] = self._part(0, base, self._span_ends[0])
@@ -145,6 +152,7 @@ class Stream:
         begin = self._span_ends[at - 1] if at else self._base
         rest = self._part(at, begin, end) if at < len(self.spans) and begin < end else None
         del self.spans[at:], self._span_ends[at:]
+        self.stored = bodies_size(self.spans)
         if rest is not None:
             self._add_span(rest)
         del self._ends[count:]
@@ -178,6 +186,11 @@ class Stream:
 def size_of(values: Iterable[bytes]) -> int:
     """The bytes that *values* take in a stream."""
     return sum([len(value) + VALUE_BYTES for value in values])
+
+
+def bodies_size(spans: list[Span]) -> int:
+    """The size of the bodies that *spans* are parts of."""
+    return sum({span.body.number: span.body.size for span in spans}.values())
 
 
 def values_of_stream(stream: Stream | None) -> tuple[Any, ...] | None:

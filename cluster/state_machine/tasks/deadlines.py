@@ -6,7 +6,7 @@ The functions come in pairs, as a `Timer` needs them. `timers.py` decides when t
 from __future__ import annotations
 
 from quorate.cluster.state_machine import calendar
-from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
@@ -70,11 +70,12 @@ def next_eviction_ms(state: State) -> int | None:
 
 
 def evict(state: State) -> bool:
-    """Remove an ended task because the memory limit is exceeded."""
+    """Remove an ended task because the memory or the disk is nearly full."""
     task = quota.next_evicted(state)
     if task is None:
         return False
-    transitions.remove(state, task, why="evicted")
+    why = "evicted" if quota.is_memory_short(state) else disk_quota.EVICTED
+    transitions.remove(state, task, why=why)
     return True
 
 

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
-from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import Ending
@@ -130,13 +130,19 @@ def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str |
     total = steps.of(state, task).size + size
     if total > STEPS_BYTES_MAX:
         return steps.full_error("bytes of steps", total, STEPS_BYTES_MAX)
-    is_kept = step.is_dependency and ending.key in state.workflows.shared
+    if size <= SMALL_BYTES_MAX or (step.is_dependency and ending.key in state.workflows.shared):
+        return None
     memory = sizes.outcome_bytes(ending.outcome)
-    if memory <= SMALL_BYTES_MAX or is_kept or quota.is_left_for_copy(state, memory):
+    need = disk_quota.need_of(memory, disk_use.outcome_bytes(ending.outcome))
+    if memory > SMALL_BYTES_MAX and not quota.is_left_for_copy(state, memory):
+        limit = f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)"
+    elif disk_quota.unended(state) + need > state.disk.room:
+        limit = disk_quota.limit_text(state)
+    else:
         return None
     return (
         f"cluster_full: no room for the {size:,} bytes that task {ending.task_id} has returned; "
-        f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)"
+        + limit
     )
 
 

@@ -6,8 +6,9 @@ stored when memory is short. A task keeps only the exceptions of its newest atte
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.tasks import Run
 from quorate.cluster.state_machine.state import State
 
@@ -25,13 +26,17 @@ def keep(state: State, run: Run, lease_token: int, description: bytes) -> None:
     earlier = tuple([each for each in run.exceptions if each[0] != attempt])[1 - ATTEMPTS_MAX :]
     grown = sizes.EXCEPTION_BYTES + sizes.new_blob_bytes(description, state.machine_version)
     grown += sizes.exceptions_bytes(earlier) - sizes.exceptions_bytes(run.exceptions)
-    if quota.is_left_for_details(state, grown):
+    before = disk_use.exceptions_bytes(run.exceptions)
+    stored = disk_use.exceptions_bytes(earlier) + payloads.new_stored_size(description) - before
+    if quota.is_left_for_details(state, grown, stored):
         state.bytes_used += grown
         newest = attempt, lease_token, state.store(description), run.code_version
         run.exceptions = (*earlier, newest)
+        state.disk.bytes_used += disk_use.exceptions_bytes(run.exceptions) - before
 
 
 def forget(state: State, run: Run) -> None:
     """Remove all exceptions."""
     state.bytes_used -= sizes.exceptions_bytes(run.exceptions)
+    state.disk.bytes_used -= disk_use.exceptions_bytes(run.exceptions)
     run.exceptions = ()

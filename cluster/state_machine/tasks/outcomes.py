@@ -223,6 +223,7 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
     durations.add_run(state, task, run, has_failed=False)
     run.result = state.store(result)
     state.bytes_used += sizes.blob_bytes(run.result)
+    state.disk.bytes_used += payloads.stored_size(run.result)
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)
@@ -322,8 +323,13 @@ def report(state: State, command: Report) -> Accepted | Refused:
             f"all tasks may take {state.memory_bytes_max:,} (memory_bytes_max)",
             ("no_memory_for_progress", task.id, len(command.progress), state.memory_bytes_max),
         )
+    before = payloads.stored_size(run.progress)
+    stored = payloads.new_stored_size(command.progress) - before
+    if refused := quota.refuse_progress(state, grown, stored):
+        return refused
     state.bytes_used += grown
     run.progress = state.store(command.progress)
+    state.disk.bytes_used += payloads.stored_size(run.progress) - before
     run.progress_content_type = command.content_type
     hear_owner(state, task, run)
     state.happened("progress", task, worker_id=run.worker_id, attempt=run.attempts + 1)

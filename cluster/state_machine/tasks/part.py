@@ -155,6 +155,7 @@ def _put_in(state: State, namespace: Namespace, task: Task) -> None:
     if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
         keys.load(queue, task, key)
     transitions.enter(state, task)
+    state.disk.count_task(task, 1)
     timeout_ms = task.spec.policy.timeout_ms
     if task.status is TaskStatus.PROCESSING:
         usage.count(state, task.spec)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step
 from quorate.cluster.state_machine.records.tasks import Run, Task, is_dead_letter, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -106,6 +107,7 @@ def begin_anew(state: State, task: Task, start: Step | None = None) -> None:
         awaited = step_retries.discard(state, task, run.steps, start)
         steps.count_shared(state, task, users=0, unfinished=1)
     state.bytes_ended -= sizes.task_bytes(task)
+    state.disk.count_ended(task, -1)
     state.bytes_used -= sizes.ENDED_BYTES
     _forget_attempts(state, run)
     if not task.spec.has_steps:
@@ -135,8 +137,10 @@ def _forget_attempts(state: State, run: Run) -> None:
 
 def _forget_work(state: State, task: Task, run: Run) -> None:
     state.bytes_used -= sizes.blob_bytes(run.progress)
+    state.disk.bytes_used -= payloads.stored_size(run.progress)
     run.progress = run.progress_content_type = None
     state.bytes_used -= sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
+    state.disk.bytes_used -= disk_use.stream_bytes(run.output) + disk_use.stream_bytes(run.logs)
     run.output = run.logs = None
     ttl_ms = task.spec.policy.ttl_ms
     if ttl_ms is not None:

@@ -49,7 +49,9 @@ def pass_on(state: State, run: Run, token: int) -> None:
     }
     if outdated:
         state.bytes_used -= sizes.stream_bytes(output)
+        state.disk.bytes_used -= output.stored
         _remove(output, sources, outdated, token)
+        state.disk.bytes_used += output.stored
         state.bytes_used += sizes.stream_bytes(output)
     sources.outdated_from = None
     output.lease_token, output.start = token, output.end

@@ -195,6 +195,7 @@ def _close(
 
 def _count(state: State, task: Task, own: Steps, step: Step, sign: int) -> None:
     own.count(step, sign)
+    state.disk.count_step(task, own, step, sign)
     grow(state, task, own, sign * sizes.step_bytes(step))
     if step.shared:
         _share(state, step, sign, 0 if task.status in FINAL else sign)
@@ -218,6 +219,7 @@ def _share(state: State, step: Step, users: int, unfinished: int) -> None:
 
 
 def _count_outcome(state: State, shared: SharedOutcome, sign: int) -> None:
+    state.disk.count_shared(shared, sign)
     size = sign * sizes.shared_bytes(shared)
     state.bytes_used += size
     if not shared.unfinished:

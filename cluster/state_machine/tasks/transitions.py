@@ -215,6 +215,7 @@ def finish(
     run.is_suspect = False
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
+    state.disk.count_ended(task, 1)
     state.task_ended(task)
     if task.has_key and not (status is FAILED and task.spec.holds_key):
         release_key(state, task)

@@ -108,7 +108,7 @@ def _size(new: NewStep) -> int:
 def _refusal(
     state: State, command: AddSteps, news: list[NewStep], given: list[NewTask]
 ) -> Refused | None:
-    need, version = 0, state.machine_version
+    need, stored, version = 0, 0, state.machine_version
     for new in news:
         size = max(payloads.size_of(new.result), len(new.error or ""))
         if size > PAYLOAD_BYTES_MAX:
@@ -116,12 +116,14 @@ def _refusal(
         need += sizes.STEP_BYTES + sizes.text_bytes(new.name) + sizes.text_bytes(new.error)
         need += sizes.new_blob_bytes(new.result, version)
         need += sizes.new_blob_bytes(new.exception, version)
+        stored += payloads.new_stored_size(new.result) + payloads.new_stored_size(new.exception)
     if given:
         if refused := children.check(state, command.namespace, given, command.visible):
             return refused
         need += sum([sizes.new_task_bytes(child, version) for child in given])
         need += dependencies.bytes_needed(given)
-    return quota.refuse_steps(state, need, "the steps need")
+        stored += sum([payloads.new_stored_size(child.payload) for child in given])
+    return quota.refuse_steps(state, need, stored, "the steps need")
 
 
 def _excess(own: Steps | None, news: list[NewStep], ancestors: int) -> str | None:

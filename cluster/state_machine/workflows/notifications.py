@@ -54,6 +54,7 @@ def submit(state: State, task: Task, notify: Notify) -> None:
     (notification,) = submissions.add_unchecked(state, state.type_options.apply((new,)))
     # A `NewTask` can be a part of a command, so it never has a reference.
     state.bytes_used += sizes.blob_bytes(payload) - sizes.blob_bytes(notification.payload)
+    state.disk.bytes_used += payloads.stored_size(payload)
     notification.payload = payload
     steps.spend(state, 3 * steps.STEPS_A_UNIT)
 

@@ -130,6 +130,7 @@ def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:
         step.outcome = StepOutcome(outcome[0], loading.intern(outcome[1]), *outcome[2:])
     own.changes[step.added - 1] = own.changes[step.changed - 1] = step
     own.count(step, 1)
+    loading.state.disk.count_step(task, own, step, 1)
     if step.status is OPEN:
         loading.state.workflows.watch(task, step)
 

@@ -136,7 +136,8 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     if payloads.size_of(checkpoint) > PAYLOAD_BYTES_MAX:
         return outcomes.too_large("checkpoint", task.id, payloads.size_of(checkpoint))
     grown = sizes.new_blob_bytes(checkpoint, state.machine_version) - sizes.blob_bytes(run.progress)
-    if refused := quota.refuse_steps(state, grown, "the checkpoint needs"):
+    stored = payloads.new_stored_size(checkpoint) - payloads.stored_size(run.progress)
+    if refused := quota.refuse_steps(state, grown, stored, "the checkpoint needs"):
         return refused
 
     own = advance(state, task, run)
@@ -146,6 +147,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
         return Accepted(task.id, task.status)
     own.has_restarted_cancelled = run.cancel_requested
     state.bytes_used += grown
+    state.disk.bytes_used += stored
     run.progress = None if checkpoint is None else state.store(checkpoint)
     run.progress_content_type = None if checkpoint is None else command.content_type
     _start_over(state, task, own, dict(command.read))

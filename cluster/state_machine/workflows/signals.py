@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -70,7 +71,7 @@ def _refusal(state: State, task: Task, own: Steps, content: bytes) -> Refused | 
                 "try again when its handler has called restart",
             )
     need = sizes.STEP_BYTES + sizes.new_blob_bytes(content, state.machine_version)
-    return quota.refuse_steps(state, need, "the signal needs")
+    return quota.refuse_steps(state, need, payloads.new_stored_size(content), "the signal needs")
 
 
 def _remember(own: Steps, command: Signal, step: str) -> int:

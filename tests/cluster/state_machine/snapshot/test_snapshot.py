@@ -65,7 +65,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         *NUMBERS,
         "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
         "parts", "records", "_on_opened", "_on_ended",
-        "keys", "type_options", "specs", "flow", "unique_tasks", "workflows",
+        "keys", "type_options", "specs", "flow", "unique_tasks", "workflows", "disk",
         "actor", "events", "units_left",  # These belong to the entry that is being applied.
     }  # fmt: skip
     assert set(Ring.__slots__) == {"dropped", "_events", "bytes_used"}
@@ -147,6 +147,7 @@ def test_every_field_of_a_task_is_kept():
     task.extras = Extras((("k", "v"),), "00-1", "me")
     task.created = EntryStamp(1, 2, 3, 4, tasks=1)
     task.number = 5
+    task.payload, run.progress, run.result = b"payload", b"progress", b"result"
     task.run = run
     task.timer = due_key(8 + 4, 5)
     machine = StateMachine()

@@ -1,0 +1,56 @@
+"""What `DiskUse` must contain, from a full scan. For tests only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.cluster.state_machine.model import by_sort_key
+from quorate.cluster.state_machine.records import disk_use
+from quorate.cluster.state_machine.records.disk_use import HistoryKey
+from quorate.cluster.state_machine.records.streams import bodies_size
+from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.state import State
+
+
+def check(state: State) -> Iterator[str]:
+    """The counts and the histories match the bodies that the tasks refer to."""
+    used = 0
+    ended: dict[HistoryKey, list[Task]] = {}
+    for task in state.all_tasks():
+        if task.run is not None and not _is_counted(task.run):
+            yield f"task {task.id}: the stored bytes of its steps or streams are wrong"
+        size = disk_use.task_bytes(task)
+        used += size
+        if size and task.status.is_final:
+            ended.setdefault(disk_use.history_key(task), []).append(task)
+    sizes = {key: sum(map(disk_use.task_bytes, tasks)) for key, tasks in ended.items()}
+    shared = [
+        (disk_use.outcome_bytes(each.outcome), each.unfinished)
+        for each in state.workflows.shared.values()
+    ]
+    expected = {
+        "bytes_used": used + sum([size for size, _ in shared]),
+        "bytes_ended": sum(sizes.values()) + sum([size for size, users in shared if not users]),
+        "history_bytes": sum(sizes.values()),
+        "history_tasks": sum(map(len, ended.values())),
+    }
+    disk = state.disk
+    for name, value in expected.items():
+        if getattr(disk, name) != value:
+            yield f"disk.{name} is {getattr(disk, name)}, expected {value}"
+    found = {key: (each.size, each.count, [*each.tasks]) for key, each in disk.histories.items()}
+    histories = {
+        key: (sizes[key], len(tasks), sorted(tasks, key=by_sort_key))
+        for key, tasks in ended.items()
+    }
+    ranking = sorted(disk.histories.values(), key=disk_use.rank_of)
+    if found != histories or [*disk.ranking] != ranking:
+        yield "the histories of the queues do not match the ended tasks with stored bodies"
+
+
+def _is_counted(run: Run) -> bool:
+    own = run.steps
+    if own is not None and own.stored != sum(map(disk_use.step_bytes, own.by_name.values())):
+        return False
+    streams = (run.output, run.logs)
+    return all(each is None or each.stored == bodies_size(each.spans) for each in streams)
