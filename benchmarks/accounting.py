@@ -20,11 +20,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.cluster import codec
+from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import SLOTS_MAX
 from quorate.cluster.state_machine.new_task import NewTask
-from quorate.cluster.state_machine.payloads import JSON
+from quorate.cluster.state_machine.output.commands import KeepLogs
+from quorate.cluster.state_machine.payloads import JSON, Stored
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
@@ -53,11 +55,18 @@ class Accounted(NamedTuple):
         return self.accounted_bytes / self.grown_bytes
 
 
+class Dropped(Bodies):
+    """Keeps no bodies, because a node has them on its disk."""
+
+    def add(self, stored: Stored, content: bytes) -> None:
+        """Do nothing."""
+
+
 class Log:
     """Applies commands to a state machine as a node does, one log entry per call."""
 
     def __init__(self) -> None:
-        self.machine = StateMachine()
+        self.machine = StateMachine(bodies=Dropped())
         self.random = random.Random(SEED)
         self._index = 0
         self.entry(RaiseVersion(NEWEST_VERSION))
@@ -110,6 +119,22 @@ def one_by_one(log: Log) -> None:
     """Tasks of 100 bytes that no worker takes, each submitted in its own log entry."""
     for _ in range(200_000):
         log.submit(1)
+
+
+def large(log: Log) -> None:
+    """Waiting tasks whose data is stored outside the state."""
+    for _ in range(400_000 // BATCH_TASKS):
+        log.submit(BATCH_TASKS, payload_bytes=1_000)
+
+
+def logged(log: Log) -> None:
+    """Completed tasks that have sent ten batches of log lines each."""
+    worker_id, lines = log.worker(), (bytes(PAYLOAD_BYTES),) * 10
+    for _ in range(1_000):
+        log.submit(10)
+        for task_id, token, *_ in log.machine.answer(WorkerLeases(worker_id)):
+            batches = [KeepLogs(task_id, token, at, lines) for at in range(0, 100, 10)]
+            log.entry(*batches, Complete(task_id, token, b"1", JSON))
 
 
 def scheduled(log: Log) -> None:
@@ -205,6 +230,8 @@ MIXES: Mapping[str, Callable[[Log], None]] = {
     for mix in (
         waiting,
         one_by_one,
+        large,
+        logged,
         scheduled,
         finished,
         busy,
