@@ -60,8 +60,14 @@ def cpu_seconds_of(pid: int) -> float:
 
 def has_children(pid: int) -> bool:
     """Whether a process has child processes. A node has a child while it writes a snapshot."""
+    return bool(children_of(pid))
+
+
+def children_of(pid: int) -> list[int]:
+    """The ids of the child processes of a process."""
+    children = []
     for file in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):  # The process may have exited since /proc was listed.
             if int(file.read_text().rpartition(")")[2].split()[1]) == pid:
-                return True
-    return False
+                children.append(int(file.parent.name))
+    return children

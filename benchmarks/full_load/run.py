@@ -120,6 +120,7 @@ async def _measure(data: Path, seconds: float, clients: int, *, has_disk: bool) 
         http_port=http_port,
         raft_port=raft_port,
         memory_bytes_max=MEMORY_BYTES_MAX,
+        disk_limit=3 * DISK_BYTES * 4 // 5,  # The small disk is not shared by the three nodes.
     )
     async with LocalCluster(place) as cluster:
         await cluster.start()

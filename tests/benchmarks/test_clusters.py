@@ -39,3 +39,13 @@ def test_every_key_is_measured(arguments: tuple[str, ...], keys: set[str]) -> No
     results = json.loads(done.stdout)
     assert set(results) == keys
     assert all(result["bar"] > 0 for result in results.values())
+
+
+def test_a_small_backlog_survives_every_phase() -> None:
+    options = "--gigabytes=0.02", "--node-mib=1024", "--idle-seconds=0"
+    command = sys.executable, "-m", "benchmarks.backlog", *options
+
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, timeout=300, check=False)
+
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout)["tasks_lost"]["of"] > 200
