@@ -81,6 +81,7 @@ def with_quota(settings: ReplicaSettings, limit: DiskLimit = DEFAULT) -> Replica
         disk_bytes_max=limit,
         snapshot_bytes=min(settings.snapshot_bytes, limit // 16),
         segment_bytes=min(settings.segment_bytes, limit // 64),
+        pack_bytes=min(settings.pack_bytes, limit // 64),
         tail_bytes=min(settings.tail_bytes, limit // 64),
     )
 
