@@ -7,7 +7,6 @@ from functools import partial
 from itertools import accumulate
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-import msgpack
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
 from quorate.cluster.results import Committed
@@ -41,7 +40,7 @@ from quorate.gateway.schema.responses import Id, Reply, Status, stored
 from quorate.gateway.schema.retry_safety import RetrySafety
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
-from quorate.gateway.wire.encoding import Format, encode
+from quorate.gateway.wire.encoding import Format, encode, pack
 
 resource = Resource("/tasks", key=TASK_ID)
 
@@ -129,7 +128,7 @@ def _results(value: object) -> tuple[tuple[str, int, bytes], ...]:
     if type(value) is not list or not 1 <= len(value) <= SLOTS_MAX:
         given = f"{len(value)} items" if type(value) is list else field_types.shown(value)
         raise field_types.refused(f"must be a list of 1 to {SLOTS_MAX} items, not {given}")
-    read_id, read_token, pack = field_types.uuid.read, check_token.read, msgpack.Packer().pack
+    read_id, read_token = field_types.uuid.read, check_token.read
     items: list[tuple[str, int, bytes]] = []
     for item in value:
         if type(item) is not list or len(item) != 3:

@@ -15,7 +15,7 @@ from itertools import islice
 import msgpack
 
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import pieces
+from quorate.gateway.wire import fast_path, pieces
 from quorate.gateway.wire.encoding import DEPTH_MAX, Format, Undecodable, decode
 
 LINES = "application/x-ndjson"
@@ -37,11 +37,10 @@ def decode_bulk(content: bytes, media: str, member: str) -> object:
         Problem: 413, it has too many values.
     """
     if media == Format.MSGPACK:
-        refuse_too_many_packed(content)
-        return decode(content, Format.MSGPACK)
+        return _packed_batch(content)
     _refuse_too_many_in_json(content)
     if media == Format.JSON:
-        return decode(content, Format.JSON)
+        return _json_batch(content, member)
     lines = islice(_LINE.finditer(content), BATCH_TASKS_MAX + 1)
     return {member: [_line(content, line) for line in lines]}
 
@@ -75,6 +74,24 @@ def refuse_too_many_packed(content: bytes) -> None:
                 raise _too_many()
 
 
+def _packed_batch(content: bytes) -> object:
+    # In a valid body, a byte counts at most twice: as an item and as a container.
+    if 2 * len(content) <= VALUES_MAX:
+        with suppress(Undecodable):
+            return decode(content, Format.MSGPACK)
+    refuse_too_many_packed(content)
+    return decode(content, Format.MSGPACK)
+
+
+def _json_batch(content: bytes, member: str) -> object:
+    if len(content) > pieces.WHOLE_BYTES_MAX:
+        # The whole may be too large for the fast path. Errors must name places in the whole.
+        with suppress(fast_path.Unusual, Undecodable):
+            items = fast_path.json_items(content, member)
+            return {member: [decode(item, Format.JSON, around=-2) for item in items]}
+    return decode(content, Format.JSON)
+
+
 def _line(content: bytes, line: re.Match[bytes]) -> object:
     try:
         return decode(line[0], Format.JSON)
@@ -85,7 +102,7 @@ def _line(content: bytes, line: re.Match[bytes]) -> object:
 
 def _refuse_too_many_in_json(content: bytes) -> None:
     """Refuse JSON with too many values. Their number is estimated from commas and brackets."""
-    if pieces.separators(content) <= VALUES_MAX:
+    if len(content) <= VALUES_MAX or pieces.separators(content) <= VALUES_MAX:
         return
     plain = content.replace(rb"\\", b"").replace(rb"\"", b"")
     if (

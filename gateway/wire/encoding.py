@@ -3,6 +3,8 @@
 A value is None, a bool, an int of at most 64 bits, a finite float, a str, bytes, a list of values,
 or a dict of values with str keys. In JSON, bytes are `{"$bytes": base64}`. So both formats can
 represent the same values, and clients with different formats can read each other's data.
+
+This file defines what is valid and how it is stored. `fast_path.py` is tried first.
 """
 
 from __future__ import annotations
@@ -11,28 +13,24 @@ import base64
 import binascii
 import json
 import math
-import sys
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from enum import StrEnum
 from functools import partial
-from typing import Annotated, Any
+from typing import Any
 
 import msgpack
 import msgspec
 
-from quorate.gateway.wire import pieces
+from quorate.gateway.wire import fast_path, pieces
+from quorate.gateway.wire.fast_path import BYTES_MEMBER, Unusual
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 DEPTH_MAX = 64
 INTEGER_MIN = -(1 << 63)
 INTEGER_MAX = (1 << 64) - 1
-_BYTES_MEMBER = "$bytes"
 _PLAIN = frozenset({str, bytes, bool, type(None)})  # Values of these types need no check.
-# How many levels of nesting msgspec checks. Each level doubles the size of the type that
-# `_common_values` builds.
-_TYPED_LEVELS = 7
 
 
 class Format(StrEnum):
@@ -66,7 +64,7 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     levels = DEPTH_MAX + around
     try:
         if written_in is _JSON:
-            return _checked(_from_json(body), levels)
+            return _from_json(body, levels)
         if len(body) <= pieces.WHOLE_BYTES_MAX:
             return _from_msgpack(body, levels)
         return _from_msgpack_pieces(body, levels)
@@ -76,7 +74,13 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
 
 def encode(value: object, written_in: Format) -> bytes:
     """Encode *value* compactly in the given format."""
-    return pack(value) if written_in is _MSGPACK else _json_text(_compact, value).encode()
+    if written_in is _MSGPACK:
+        return pack(value)
+    try:
+        return fast_path.to_json(value, DEPTH_MAX)
+    except Unusual:
+        pass
+    return _json_text(_compact, value).encode()
 
 
 class Stored:
@@ -144,13 +148,24 @@ def decode_stored(payload: bytes, content_type: str) -> object:
     A payload that is neither JSON nor msgpack is returned unchanged.
     """
     if content_type == Format.JSON:
-        return json.loads(payload, object_hook=_untagged)
+        try:
+            return fast_path.from_stored_json(payload)
+        except Unusual:
+            return json.loads(payload, object_hook=_untagged)
     if content_type == Format.MSGPACK:
         return msgpack.unpackb(payload)
     return payload
 
 
-def _from_json(body: bytes) -> object:
+def _from_json(body: bytes, levels: int) -> object:
+    try:
+        return fast_path.from_json(body, levels)
+    except Unusual:
+        pass
+    return _from_any_json(body, levels)
+
+
+def _from_any_json(body: bytes, levels: int) -> object:
     try:
         text = body.removeprefix(BOM_UTF8).decode()  # Windows editors add a byte order mark.
         is_small = (
@@ -168,18 +183,18 @@ def _from_json(body: bytes) -> object:
         raise Undecodable("an integer does not fit into 64 bits") from None
     if "\\u" in text:
         _refuse_lone_surrogates(value)
-    return value
+    return _checked(value, levels)
 
 
 def _from_msgpack(body: bytes, levels: int) -> Any:
     try:
-        value = _unpack_common(body)
-        # The comparison fails if the body has duplicate keys.
-        if levels >= _TYPED_LEVELS and pack(value) == body:
-            return value
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        # The body is unusual or invalid. The slower checks below tell which, and report any error.
+        return fast_path.from_msgpack(body, levels)
+    except Unusual:
         pass
+    return _from_any_msgpack(body, levels)
+
+
+def _from_any_msgpack(body: bytes, levels: int) -> object:
     with _reading_msgpack():
         value = msgpack.unpackb(
             body, object_pairs_hook=_pure_members, strict_map_key=False, ext_hook=_extension
@@ -232,7 +247,7 @@ def _untagged(members: dict[str, object]) -> object:
     """The bytes that *members* represent, or *members* itself if it is a normal object."""
     if len(members) != 1:
         return members
-    text = members.get(_BYTES_MEMBER)
+    text = members.get(BYTES_MEMBER)
     if type(text) is not str:
         return members
     try:
@@ -252,18 +267,9 @@ def _copied(format_: Format, item: object) -> msgspec.Raw:
     return msgspec.Raw(item.payload)
 
 
-def _common_values() -> Any:
-    """The type of the values that msgspec can check: without bytes, and not deeply nested."""
-    finite: Any = Annotated[float, msgspec.Meta(ge=-sys.float_info.max, le=sys.float_info.max)]
-    values = scalars = finite | bool | int | str | None
-    for _ in range(_TYPED_LEVELS):
-        values = scalars | list[values] | dict[str, values]  # type: ignore[valid-type]
-    return values
-
-
 def _tagged(value: object) -> dict[str, str]:
     if isinstance(value, bytes):
-        return {_BYTES_MEMBER: base64.b64encode(value).decode()}
+        return {BYTES_MEMBER: base64.b64encode(value).decode()}
     raise TypeError(f"{type(value).__name__} cannot be encoded")
 
 
@@ -338,9 +344,7 @@ def _refuse_lone_surrogates(value: object) -> None:
 
 pack = msgspec.msgpack.Encoder(enc_hook=partial(_copied, _MSGPACK)).encode  # For trusted values.
 _json_response = msgspec.json.Encoder(enc_hook=partial(_copied, _JSON)).encode
-_unpack_common = msgspec.msgpack.Decoder(_common_values()).decode
-# Do not use msgspec for JSON payloads: it writes bytes and floats differently from the payloads
-# that are already stored.
+# The form of stored JSON payloads. msgspec writes bytes and some floats differently.
 _compact = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_tagged
 )

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.wire import pieces
+from quorate.gateway.wire import fast_path, pieces
 from quorate.gateway.wire.encoding import Format, Undecodable, canonical, decode, encode
 from tests.steps import counting_steps, most_lists_in_one_step
 
@@ -17,6 +17,12 @@ MANY = {
     "lists": lambda: [["x" * 20]] * 16_000,
     "names": lambda: {f"{number:020}": [] for number in range(16_000)},
 }
+
+
+@pytest.fixture(autouse=True)
+def short_fast_path(monkeypatch):
+    """With a lower limit, the bodies that exceed it can be smaller."""
+    monkeypatch.setattr(fast_path, "VALUES_MAX", pieces.WHOLE_VALUES_MAX)
 
 
 @pytest.mark.parametrize("written_in", Format)
@@ -68,6 +74,7 @@ def outcome(body, written_in):
 
 
 def use_tiny_pieces(monkeypatch):
+    monkeypatch.setattr(fast_path, "VALUES_MAX", -1)
     monkeypatch.setattr(pieces, "WHOLE_BYTES_MAX", 0)
     monkeypatch.setattr(pieces, "WHOLE_VALUES_MAX", -1)
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 24)
