@@ -229,7 +229,7 @@ class CompletionsResponse(TypedDict):
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(COMPLETION, _result_of),
+    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name),
     problems=LEASE_PROBLEMS,
 )
 async def complete(call: Call, task_id: str, result: _Value) -> Reply[SettledResponse]:
@@ -294,7 +294,7 @@ async def release(call: Call, task_id: str, body: Members) -> Reply[SettledRespo
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(REPORT, _progress_of),
+    body=BodyParser(REPORT, _progress_of, stored=PROGRESS.name),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
 async def progress(call: Call, task_id: str, report: _Value) -> Reply[SettledResponse]:

@@ -232,7 +232,7 @@ class SignalledResponse(TypedDict):
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     inner_key=path_name(check_signal_name),
-    body=BodyParser(SIGNAL, _signal_of),
+    body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
     statuses=[201, 200],
     problems=["task_unknown", "task_ended", "steps_full", "cluster_full"],
 )

@@ -40,7 +40,7 @@ from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.field_types import Check, Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.problems import ERRORS_MAX, FieldError, Problem, invalid
-from quorate.gateway.wire.encoding import Format, canonical, encode, pack
+from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
 from quorate.gateway.wire.ids import new_id
 
 TASKS = Field(
@@ -350,7 +350,7 @@ def _keyed(new: NewTask, key: str, data: object) -> NewTask:
     extras = new.extras or NO_EXTRAS
     type_, _content_type, *rest = spec_as_submitted(new.spec)
     described = [type_, "", *rest]
-    body = [data, described, new.delay_ms, new.run_at_ms, extras.meta]
+    body = [plain(data), described, new.delay_ms, new.run_at_ms, extras.meta]
     newer = without_defaults(extras, NO_EXTRAS, keep=EXTRAS_COMPARED_FROM)[EXTRAS_COMPARED_FROM:]
     if extras.key is not None or extras.unique is not None or newer:
         # Add these fields only if they are set, so that other digests stay equal to those of
@@ -366,7 +366,7 @@ def _unique_of(own: Mapping[str, Any], type_: str, data: object) -> Unique:
         return Unique(_digest(own["unique_key"]), among, period_ms, in_queue=False)
     # The digest leaves out the queue, because the default options of the task's type may still
     # change it. The state machine compares the queues itself.
-    return Unique(_digest([type_, data]), among, period_ms)
+    return Unique(_digest([type_, plain(data)]), among, period_ms)
 
 
 def _digest(value: object) -> bytes:

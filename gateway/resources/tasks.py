@@ -180,7 +180,7 @@ async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
     roles=SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
-    body=BodyParser(SUBMISSION, _task_of, uses_rules=True),
+    body=BodyParser(SUBMISSION, _task_of, stored="data", uses_rules=True),
     statuses=[201, 200],
     problems=_SUBMISSION_PROBLEMS,
     request_headers=[_KEY_HEADER, _PREFER],

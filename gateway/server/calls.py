@@ -72,6 +72,7 @@ class BodyParser(Generic[T_co]):
     parse: Callable[[Body], T_co]
     # For a batch, the field with the list of tasks or steps. It may be larger than other bodies.
     many: str | None = None
+    stored: str | None = None  # The field that becomes a payload: see `decode`.
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
@@ -160,20 +161,20 @@ class HttpCall(Call):
                 return parse(Body({}, _WRITTEN_IN[media], self))
             if len(content) > INLINE_BYTES_MAX or parser.is_slow:
                 return await run_on_thread(self._parsed, content, media, parser)
-            body = self._body_of(content, media, many)
+            body = self._body_of(content, media, parser)
             return await run_on_thread(parse, body) if _is_long(body, many) else parse(body)
 
     def _parsed(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
-        body = self._body_of(content, media, parser.many)
+        body = self._body_of(content, media, parser)
         try:
             return parser.parse(body)
         except Problem as problem:
             free_gradually(body.value, problem)
             raise
 
-    def _body_of(self, content: bytes, media: str, many: str | None) -> Body:
+    def _body_of(self, content: bytes, media: str, parser: BodyParser[T]) -> Body:
         try:
-            value = _decoded(content, media) if many is None else decode_bulk(content, media, many)
+            value = _decoded(content, media, parser)
         except Undecodable as error:
             raise Problem("undecodable", str(error)) from None
         return Body(value, _WRITTEN_IN[media], self)
@@ -197,14 +198,16 @@ def _is_long(body: Body, many: str | None) -> bool:
     return isinstance(tasks, list) and len(tasks) > INLINE_TASKS_MAX
 
 
-def _decoded(content: bytes, media: str) -> object:
+def _decoded(content: bytes, media: str, parser: BodyParser[T]) -> object:
+    if parser.many is not None:
+        return decode_bulk(content, media, parser.many)
     # Check the size first: decoding five million empty lists would block the event loop. Decoding
     # on another thread would not prevent that.
     if len(content) > CONTENT_BYTES_MAX and (
         media != Format.JSON or json_bytes_min(content) > CONTENT_BYTES_MAX
     ):
         raise too_large(CONTENT_BYTES_MAX)
-    return decode(content, _WRITTEN_IN[media])
+    return decode(content, _WRITTEN_IN[media], stored=parser.stored)
 
 
 def header_of(request: web.Request) -> str:

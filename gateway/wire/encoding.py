@@ -24,7 +24,7 @@ import msgpack
 import msgspec
 
 from quorate.gateway.wire import fast_path, pieces
-from quorate.gateway.wire.fast_path import BYTES_MEMBER, Unusual
+from quorate.gateway.wire.fast_path import BYTES_MEMBER, Encoded, Unusual
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, run_on_thread
 
 DEPTH_MAX = 64
@@ -52,11 +52,15 @@ class Undecodable(ValueError):
     """The bytes are not valid in their format, or break one of our rules."""
 
 
-def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
+def decode(
+    body: bytes, written_in: Format, *, around: int = 0, stored: str | None = None
+) -> object:
     """Decode an untrusted *body*.
 
     *around* is how many nesting levels to allow in addition to those of a body, for example 1 for
     the array of a frame. It is negative if *body* is only a part of a body.
+
+    *stored* names a member that is only passed to `encode` or `plain`, and may be `Encoded`.
 
     Raises:
         Undecodable: the body is invalid. The message says why and, if known, where.
@@ -64,7 +68,7 @@ def decode(body: bytes, written_in: Format, *, around: int = 0) -> object:
     levels = DEPTH_MAX + around
     try:
         if written_in is _JSON:
-            return _from_json(body, levels)
+            return _from_json(body, levels, stored)
         if len(body) <= pieces.WHOLE_BYTES_MAX:
             return _from_msgpack(body, levels)
         return _from_msgpack_pieces(body, levels)
@@ -76,11 +80,18 @@ def encode(value: object, written_in: Format) -> bytes:
     """Encode *value* compactly in the given format."""
     if written_in is _MSGPACK:
         return pack(value)
+    if type(value) is Encoded:
+        return value.payload
     try:
         return fast_path.to_json(value, DEPTH_MAX)
     except Unusual:
         pass
     return _json_text(_compact, value).encode()
+
+
+def plain(member: object) -> object:
+    """The value of a member that `decode` may have returned as `Encoded`."""
+    return member.value if type(member) is Encoded else member
 
 
 class Stored:
@@ -157,9 +168,9 @@ def decode_stored(payload: bytes, content_type: str) -> object:
     return payload
 
 
-def _from_json(body: bytes, levels: int) -> object:
+def _from_json(body: bytes, levels: int, stored: str | None) -> object:
     try:
-        return fast_path.from_json(body, levels)
+        return fast_path.from_json(body, levels, stored)
     except Unusual:
         pass
     return _from_any_json(body, levels)

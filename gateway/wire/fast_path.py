@@ -13,7 +13,7 @@ import gc
 import math
 import re
 import sys
-from typing import Annotated, Any
+from typing import Annotated, Any, NewType
 
 import msgpack
 import msgspec
@@ -31,8 +31,11 @@ _MSGPACK_TYPES = _JSON_TYPES | {bytes}
 _FLOAT_MIN, _FLOAT_MAX = 1e-4, 1e16
 # How many levels of nesting msgspec checks in the members of a body. Each doubles the size of the
 # type that `_shallow_values` builds.
-_TYPED_LEVELS = 6
+_TYPED_LEVELS = 8
 _OUTER_LEVELS = 3  # A message, a frame and a body.
+_EXPONENT = re.compile(rb"e[-+0-9][0-9]{1,3}(?:[,\]}]|\Z)")
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+_LONG_NUMBER = b"0" * 19  # All integers with fewer digits fit into 64 bits.
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 _FIRST_MEMBER = re.compile(rb'[ \t\r\n]{0,99}\{[ \t\r\n]{0,99}"(\w{1,99})" ?:')
 _FAILURES = (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError)
@@ -42,19 +45,37 @@ class Unusual(Exception):
     """The general code must handle this body, which may or may not be valid."""
 
 
-def from_json(body: bytes, levels: int) -> object:
-    """Decode an untrusted *body* that may have *levels* levels of nesting."""
+class Encoded:
+    """A member of a JSON body, with the payload that checking it has produced."""
+
+    __slots__ = ("payload", "value")
+
+    def __init__(self, value: object, payload: bytes) -> None:
+        self.value = value
+        self.payload = payload
+
+
+def from_json(body: bytes, levels: int, stored: str | None = None) -> object:
+    """Decode an untrusted *body* that may have *levels* levels of nesting.
+
+    Its member *stored* may be returned as `Encoded`.
+    """
     if len(body) > 2 * VALUES_MAX and pieces.separators(body) > VALUES_MAX:
         raise Unusual
     try:
-        value = _decode_json(body)
-        _pack(value)  # This fails if an integer has more than 64 bits.
-        compact = _encode_json(value)
+        value, payload = _decode_json(body), None
+        if type(value) is dict and stored in value:
+            payload = _encode_json(value[stored])
+        compact = _encode_json(value if payload is None else value | {stored: msgspec.Raw(payload)})
+        if _LONG_NUMBER in compact.translate(_DIGITS_TO_ZERO):
+            _pack(value)  # This fails if an integer has more than 64 bits.
     except _FAILURES:
         raise Unusual from None
     if _may_have_bytes(compact) or _may_have_duplicates(body, compact):
         raise Unusual
-    _flattened(value, levels)
+    _check_depth(value, levels)
+    if payload is not None and not _may_have_unusual_floats(payload):
+        value[stored] = Encoded(value[stored], payload)
     return value
 
 
@@ -127,6 +148,14 @@ def _unpack_any(body: bytes, levels: int) -> object:
     return value
 
 
+def _check_depth(value: object, levels: int) -> None:
+    level = [value]
+    for _ in range(levels):
+        if not (level := gc.get_referents(*level)):
+            return
+    raise Unusual
+
+
 def _flattened(value: object, levels: int) -> list[object]:
     """*value*, all values within it, and all keys that are not strings."""
     values, level = [value], [value]
@@ -149,6 +178,11 @@ def _may_have_bytes(compact: bytes) -> bool:
     return b"$" in compact and _QUOTED_BYTES_MEMBER in compact  # One byte is found much faster.
 
 
+def _may_have_unusual_floats(compact: bytes) -> bool:
+    """Whether msgspec may have written a float outside of `_FLOAT_MIN` and `_FLOAT_MAX`."""
+    return b"0.0000" in compact or _EXPONENT.search(compact) is not None
+
+
 def _may_have_duplicates(body: bytes, compact: bytes) -> bool:
     """A member that was dropped takes its colon along. Only an escape can make up for that."""
     if body == compact:
@@ -165,9 +199,10 @@ def _extension(_code: int, _content: bytes) -> object:
 def _shallow_values() -> Any:
     """The type of the values that msgspec can check: without bytes, and not deeply nested."""
     finite: Any = Annotated[float, msgspec.Meta(ge=-sys.float_info.max, le=sys.float_info.max)]
+    named: Any = NewType  # With a name for each level, the decoder is built five times as fast.
     members = scalars = finite | bool | int | str | None
     for _ in range(_TYPED_LEVELS):
-        members = scalars | list[members] | dict[str, members]  # type: ignore[valid-type]
+        members = named("Level", scalars | list[members] | dict[str, members])  # type: ignore[valid-type]
     outer = members
     for _ in range(_OUTER_LEVELS):
         outer = scalars | list[outer] | dict[str, members]  # type: ignore[valid-type]

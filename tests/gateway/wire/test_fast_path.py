@@ -12,6 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.gateway.resources.submissions import new_task
+from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema import bulk
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.wire import encoding, fast_path, pieces
@@ -86,7 +88,7 @@ def any_body(rng, written_in):
         body, wrappers = any_json(rng).encode(), (b"[%b]", b'{"a":%b}')
     else:
         body, wrappers = any_msgpack(rng), (b"\x91%b", b"\x81\xa1a%b")
-    for _ in range(rng.choice((0, 0, rng.randrange(11), rng.randint(58, 66)))):
+    for _ in range(rng.choice((0, 0, rng.randrange(13), rng.randint(58, 66)))):
         body = rng.choice(wrappers) % body
     return sometimes_damaged(rng, body)
 
@@ -126,7 +128,7 @@ def outcome(read, *arguments, **options):
 def test_a_body_gives_the_same_value_or_error(written_in):
     rng, accepted = random.Random(SEED), 0
     for _ in range(BODIES):
-        body, around = any_body(rng, written_in), rng.choice((0, 0, 2, -2, -55, -56, -62))
+        body, around = any_body(rng, written_in), rng.choice((0, 0, 2, -2, -53, -54, -62))
 
         found = outcome(decode, body, written_in, around=around)
 
@@ -153,11 +155,36 @@ def test_a_payload_is_stored_and_read_as_by_the_releases(written_in):
         )
 
 
+def submitted(read, body, **options):
+    try:
+        task = new_task(read(body, Format.JSON, **options), {}, SubmitDefaults(), Format.JSON)
+    except Problem as problem:
+        return problem.body()
+    return task._replace(id="")
+
+
+def test_a_submission_gives_the_same_payload_and_digests_or_error():
+    rng = random.Random(SEED)
+    others = (
+        b"",
+        b', "unique": "waiting"',
+        b',"idempotency_key":"k"',
+        b',"data":1',
+        b',"ttl":1e20',
+    )
+    for _ in range(BODIES):
+        body = b'{"type":"a","data":%b%b}' % (any_body(rng, Format.JSON), rng.choice(others))
+
+        found = outcome(submitted, decode, body, stored="data")
+
+        assert found == outcome(submitted, generally_decoded, body), body
+
+
 @given(value=st.floats(allow_nan=False, allow_infinity=False) | st.text())
 def test_any_float_or_text_is_stored_as_by_the_releases(value):
-    assert encode(decode(json.dumps(value).encode(), Format.JSON), Format.JSON) == released_json(
-        value
-    )
+    body = decode(json.dumps({"data": value}).encode(), Format.JSON, stored="data")
+
+    assert encode(body["data"], Format.JSON) == encode(value, Format.JSON) == released_json(value)
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, {1}, date.min, bytearray(1), "\ud800"])
