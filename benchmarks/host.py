@@ -51,11 +51,8 @@ def fdatasync_p50_ms(directory: Path, appends: int) -> float:
 
 
 def cpu_seconds_of(pid: int) -> float:
-    """Processor time of all threads of a process so far, with a resolution of 10 ms."""
-    content = Path(f"/proc/{pid}/stat").read_text()
-    fields = content.rpartition(")")[2].split()
-    ticks = int(fields[11]) + int(fields[12])  # utime and stime, proc(5).
-    return ticks / os.sysconf("SC_CLK_TCK")
+    """Processor time of all threads of a process so far."""
+    return time.clock_gettime(~pid << 3 | 2)  # What clock_getcpuclockid(3) returns on Linux.
 
 
 def has_children(pid: int) -> bool:

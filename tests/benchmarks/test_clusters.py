@@ -20,6 +20,11 @@ ROOT = Path(__file__).resolve().parents[2]
             {"flow_control_cpu_ratio"},
         ),
         (
+            # This installation stands in for the release, which a shallow clone lacks.
+            ("payloads.py", "--released", sys.prefix, "--rounds", "1", "--only", "task_json_10kb"),
+            {"task_json_10kb"},
+        ),
+        (
             ("schedules.py", "--schedules", "100", "--due", "20"),
             {"schedules_all_run_s", "schedules_step_ms"},
         ),
