@@ -60,6 +60,8 @@ class Plan:
     deadly: float = 0.0  # The share of tasks that kill every worker that runs them.
     late_killers: int = 0  # Tasks that kill their workers after they have run alone for a minute.
     deployers: int = 0  # Clients that declare and prune limits, queues and schedules.
+    # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.
+    disk_quotas: tuple[int, ...] = ()
     schedulers: int = 0  # Administrators of schedules.
     limiters: int = (
         0  # Administrators of limits. If there are any, tasks have keys, tenants and limits.
@@ -82,6 +84,7 @@ class Plan:
         """Rebuild a plan from the output of `as_json`."""
         faults = tuple(Fault(at, kind, tuple(args)) for at, kind, args in content["faults"])
         pairs = {name: tuple(content[name]) for name in ("latency", "sync_seconds")}
+        pairs["disk_quotas"] = tuple(content.get("disk_quotas", ()))
         members: dict[str, Any] = {**content, **pairs, "faults": faults}
         return cls(**members)
 

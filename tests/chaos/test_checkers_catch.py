@@ -78,6 +78,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile == "workflows" and name not in dict(CAUGHT)
     },
+    **{
+        name: "the history does not record disk use"
+        for name, bug in bugs().items()
+        if bug.profile == "small-quotas"
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

@@ -70,6 +70,7 @@ class Cluster:
             self.judge,
             node_id=node_id or name,
             lease_seconds=plan.lease_seconds,
+            disk_quotas=plan.disk_quotas,
             segment_bytes=plan.segment_bytes,
             snapshot_bytes=plan.snapshot_bytes,
             tail_entries=plan.tail_entries,

@@ -116,6 +116,7 @@ class SimulatedNode:
         *,
         node_id: str,
         lease_seconds: float,
+        disk_quotas: tuple[int, ...],
         segment_bytes: int,
         snapshot_bytes: int,
         tail_entries: int,
@@ -131,6 +132,7 @@ class SimulatedNode:
         self.refuses_to_start: str | None = None
         # True if the process has exited and the supervisor should restart it.
         self.has_exited = False
+        self._disk_quotas = disk_quotas
         self.starts = 0
         self._world = world
         self._network = network
@@ -158,6 +160,11 @@ class SimulatedNode:
     def is_serving(self) -> bool:
         """Whether its replica has started and its process is not paused."""
         return self.replica is not None and self.process is not None and self.process.can_run
+
+    def _next_settings(self) -> ReplicaSettings:
+        quotas = self._disk_quotas or (None,)
+        turn = self.starts + sum(self.name.encode())
+        return replace(self._settings, disk_bytes_max=quotas[turn % len(quotas)])
 
     # Process control.
 
@@ -194,7 +201,7 @@ class SimulatedNode:
 
     async def _main(self) -> None:
         try:
-            replica = await WatchedReplica.start(self._settings, self.host)
+            replica = await WatchedReplica.start(self._next_settings(), self.host)
         except (QuorateError, OSError) as problem:
             if isinstance(problem, StorageDamaged | StorageMismatch):
                 self.refuses_to_start = str(problem)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
+from quorate.chaos.simulation.invariants.disk_quota import DiskPromises
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
 from quorate.chaos.simulation.invariants.lost_workers import Finding, Losses
@@ -145,6 +146,7 @@ class Promises:
         self._retries = RetryPromises(machine)
         self._tenants = TenantTurns(machine)
         self._owners = OwnerPromises(machine)
+        self._disk = DiskPromises(machine)
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -168,6 +170,7 @@ class Promises:
         yield from self._retries.after(answered, events)
         yield from self._tenants.after(events)
         yield from self._owners.after(answered)
+        yield from self._disk.after(answered, events)
         entry = _Entry.of(answered)
         self._losses.hear(answered)
         for event in events:

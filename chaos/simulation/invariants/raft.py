@@ -362,6 +362,10 @@ class Judge:
                     return f"{node.name} considers {name} silent"
             for operation in machine.state.of(Operations).open.values():
                 return f"{node.name} has not finished {operation.id}"
+            quotas = machine.state.disk.quotas
+            is_stale = not all(map(self.members.include, quotas))
+            if is_stale or quotas.get(node.name) != node.replica.settings.disk_bytes_max:
+                return f"{node.name} has the disk quotas {quotas}"
         return None
 
     def compare_states(self) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from quorate.chaos.simulation.clients.programs import WORKFLOW
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.workflows.changes import Change, TaskCopy
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.output.commands import Emit
 
 
@@ -35,11 +36,16 @@ class OutputPromises:
     def __init__(self) -> None:
         self._values: defaultdict[str, list[_Value]] = defaultdict(list)
         self._received: Counter[int] = Counter()  # By lease token.
+        self._has_quota = False
+        self._trimmed: set[str] = set()  # The tasks that have lost values to a full disk.
 
     def check(self, change: Change) -> Iterator[Finding]:
         """Check one change."""
+        self._has_quota |= isinstance(change.command, SetDiskQuota)
+        if self._has_quota and isinstance(change.accepted, Emit) and change.reply.dropped:
+            self._trimmed.add(change.accepted.task_id)
         for task in change.after.values():
-            if task.spec.type == WORKFLOW:
+            if task.spec.type == WORKFLOW and task.id not in self._trimmed:
                 self._follow(change, task)
                 yield from self._compare(task)
 

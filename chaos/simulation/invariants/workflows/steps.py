@@ -8,7 +8,7 @@ from operator import attrgetter
 
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.workflows.changes import Change, TaskCopy
-from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.step_values import (
     CANCEL,
     DEPENDENCY_PREFIX,
@@ -94,6 +94,9 @@ class StepPromises:
         elif old.status.is_final:
             if added or not isinstance(change.reply, Refused):
                 yield "an ended task takes no signals", what
+        elif isinstance(change.reply, Refused) and change.reply.refusal is Refusal.CLUSTER_FULL:
+            if added:
+                yield "a refused signal is not stored", what
         else:
             ids.add(command.signal_id)
             count = sum(name == command.name for name, _ in _signals(old))

@@ -99,6 +99,8 @@ class WaitPromises:
             self._owed.pop(step, None)
             if status is None or (status is StepStatus.CANCELLED and _gives_up(change, *step)):
                 continue
+            if owed and (change.after[task_id].steps[name].error or "").startswith("cluster_full"):
+                continue
             if owed is None or (status, change.after[task_id].steps[name].result) != owed[:2]:
                 yield "a step ends as its task did", f"{name} of {task_id} is {status}, not {owed}"
         for task in change.after.values():
