@@ -18,6 +18,7 @@ from quorate.cluster.errors import QuorateError
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from tests.crash.conftest import Report
 from tests.ports import next_base
+from tests.upgrade.large_tasks import LargeTasks
 from tests.upgrade.released import RELEASES
 from tests.upgrade.rolling import TODAY, Rolling, Stopped, rolling
 
@@ -35,6 +36,7 @@ class Run(NamedTuple):
     refused_early: str
     # The error that the released version prints when it is started on upgraded data.
     refused_late: str
+    large: LargeTasks
 
 
 @pytest.fixture(scope="module")
@@ -45,20 +47,26 @@ def run(released_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Run:
 
 async def upgrade(released_root: Path, data: Path) -> Run:
     async with rolling(data, released_root, http_port=next_base(), raft_port=next_base()) as run:
+        large = LargeTasks(run.target.cluster)
         async with run.clients(released_root):
             await run.work()
+            await large.add("before the upgrade")
             await run.phase("upgrade", TODAY)
+            await large.add("after the upgrade")
             await run.phase("way back", run.former)
+            await large.add("after the way back")
             refused_early = await ask_too_early(run)
             await run.phase("second upgrade", TODAY)
             before = await views(run)
             assert await take_new_rules(run, run.target.nodes[0]) == ""
             await run.work()
             after = await views(run)
+            await large.add("under the new rules")
             refused_late = await start_the_released_program(run)
             await run.work()
+        await large.finish()
         await run.lab.settle()
-        return Run(run, run.lab.evidence(), before, after, refused_early, refused_late)
+        return Run(run, run.lab.evidence(), before, after, refused_early, refused_late, large)
 
 
 async def ask_too_early(run: Rolling) -> str:
@@ -104,6 +112,11 @@ def test_every_acknowledged_task_is_there_once_and_completed(run: Run) -> None:
 
     assert {final[task_id] for task_id in submitted} == {"completed"}
     assert {name: verdicts[name].why for name in PROMISES if verdicts[name].status} == {}
+
+
+def test_large_waiting_and_finished_tasks_keep_their_data_and_results(run: Run) -> None:
+    assert run.large.differences == []
+    assert None not in run.large.results.values()
 
 
 def test_clients_of_both_programs_are_always_answered(run: Run, report: Report) -> None:
