@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
+from quorate.chaos.simulation.faults import packs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.faults.generators import (
     CHANGES,
@@ -18,7 +19,13 @@ from quorate.chaos.simulation.faults.generators import (
     kill,
 )
 from quorate.chaos.simulation.hosts.clock import Dice, dice
-from quorate.chaos.simulation.workload_profiles import DRAWN, PROFILES, WorkloadProfile
+from quorate.chaos.simulation.workload_profiles import (
+    DRAWN,
+    LARGE_BODIES,
+    PROFILES,
+    WorkloadProfile,
+)
+from quorate.cluster.settings import BODY_CACHE_BYTES, ERASE_SECONDS, PACK_BYTES
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
@@ -31,6 +38,7 @@ FIRST_FAULT_SECONDS = 1.0
 # Tests and exercises name lower seeds, so those keep their plans.
 ALL_FEATURES_FROM = 10_000
 WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
+WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -74,6 +82,12 @@ class Plan:
     step_workers: int = 0  # Further workers, which can run steps.
     # Whether each node has the previous version of the rules until the fault `upgrade` hits it.
     is_upgraded: bool = False
+    # The largest result, progress, step, signal or output. If it is not 0, tasks have short
+    # retentions, a client takes backups, and the bodies on all disks are checked.
+    body_bytes: int = 0
+    pack_bytes: int = PACK_BYTES
+    body_cache_bytes: int = BODY_CACHE_BYTES
+    erase_seconds: float = ERASE_SECONDS
 
     def as_json(self) -> dict[str, Any]:
         """The plan as JSON-compatible values, for saving to a file."""
@@ -139,6 +153,10 @@ def _ordinary(plan: Plan) -> Plan:
     features = dice(plan.seed, "workflows")
     if plan.seed >= ALL_FEATURES_FROM and features.random() < WITH_WORKFLOWS:
         plan = replace(plan, workflow_users=1, step_workers=2, is_upgraded=features.random() < 0.15)
+    sizes = dice(plan.seed, "bodies")
+    if plan.seed >= ALL_FEATURES_FROM and sizes.random() < WITH_BODIES:
+        plan = _shaped(plan, LARGE_BODIES, sizes)
+        fault_generators += [packs.crash, packs.fail_writes if left_out is LOSSES else packs.damage]
     faults = schedule(plan, fault_generators, pace, roll)
     return replace(plan, schedulers=schedulers, limiters=limiters, faults=faults)
 
@@ -148,11 +166,14 @@ def _profiled(
 ) -> Plan:
     """Apply the settings and faults of *profile* to *plan*. *fixed* overrides those settings."""
     roll = dice(plan.seed, "faults")
-    shape = {**profile.shape, **fixed}
-    plan = replace(plan, **{field: roll.choice(choices) for field, choices in shape.items()})
+    plan = _shaped(plan, {**profile.shape, **fixed}, roll)
     return replace(
         plan, faults=schedule(plan, profile.fault_generators, roll.uniform(*profile.pace), roll)
     )
+
+
+def _shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], roll: Dice) -> Plan:
+    return replace(plan, **{field: roll.choice(choices) for field, choices in shape.items()})
 
 
 def schedule(

@@ -22,6 +22,7 @@ from typing import Any
 from quorate.chaos.checkers import Evidence, check
 from quorate.chaos.checkers.verdicts import Status
 from quorate.chaos.simulation.bugs.catalogue import plant
+from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
@@ -35,7 +36,8 @@ from quorate.chaos.simulation.evidence import evidence_of
 from quorate.chaos.simulation.history import History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.cluster import Cluster
-from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS, SimulatedNode
+from quorate.chaos.simulation.invariants.bodies import BACKED_UP, judge_reads
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
@@ -124,6 +126,10 @@ class Simulation:
                 self._break()
                 self._heal()
                 self._converge()
+                if self.plan.body_bytes:
+                    self._settle_bodies()
+                    self._back_up()
+                    self._converge()
         finally:
             self.world.end()
         if not self.judge.violations:
@@ -165,6 +171,7 @@ class Simulation:
         changes, orders = self.judge.members.changes(), self.cluster.operator.orders
         return [
             *judge_orders(changes, orders),
+            *judge_reads(self.history.attempts),
             *judge_workflows(self._changes),
             *judge_history(self.judge.ledger, self.history.attempts, seconds=self.world.now),
         ]
@@ -246,6 +253,28 @@ class Simulation:
             }
             self.judge.broken("all nodes converge", f"applied {states}")
 
+    def _settle_bodies(self) -> None:
+        """Wait until the idle nodes have repaired their bodies, and erased the dead ones."""
+        bodies = self.cluster.bodies
+        dead = bodies.dead()
+        self.judge.happened["dead bodies"] = len(dead)
+        deadline = self.world.now + max(self.plan.erase_seconds, 2 * SCRUB_SECONDS)
+        for node in self.cluster.living:
+            while not self.world.is_halted and (left := next(bodies.unsettled(node, dead), None)):
+                if self.world.now >= deadline:
+                    self.judge.broken(*left)
+                self._run_until(self.world.now + 1.0)
+
+    def _back_up(self) -> None:
+        """Each node must be able to send a backup."""
+        archivist = self._client(Archivist, "last-archivist")
+        for node in self.cluster.living:
+            backup = archivist.process.start(archivist.back_up(node))
+            while not (backup.done() or self.world.is_halted):
+                self._run_until(self.world.now + COMPARISON_SECONDS)
+            if backup.done() and backup.exception():
+                self.judge.broken(BACKED_UP, f"{node.name} sent none: {backup.exception()!r}")
+
     # Details.
 
     def _clients(self) -> Iterator[Client]:
@@ -262,22 +291,29 @@ class Simulation:
             (Follower, plan.followers),
             (WorkflowUser, plan.workflow_users),
             (StepWorker, plan.step_workers),
+            (Archivist, int(plan.body_bytes > 0)),
         )
         for kind, count in kinds:
             for number in range(1, count + 1):
-                name = f"{kind.__name__.lower()}{number}"
-                client = kind(
-                    self.world, self.cluster.network, name, self.cluster.nodes,
-                    dice(plan.seed, name), self.history,
-                )  # fmt: skip
-                client.pause_seconds = plan.pause_seconds
-                client.chosen_retries = plan.chosen_retries
-                if kind is Submitter:
-                    client.burst, client.payload_bytes = plan.burst, plan.payload_bytes
-                    client.deadly = plan.deadly
-                    client.late_killers = plan.late_killers
-                    client.is_limited = plan.limiters > 0
-                yield client
+                yield self._client(kind, f"{kind.__name__.lower()}{number}")
+
+    def _client(self, kind: type[Any], name: str) -> Any:
+        plan = self.plan
+        client = kind(
+            self.world, self.cluster.network, name, self.cluster.nodes,
+            dice(plan.seed, name), self.history,
+        )  # fmt: skip
+        client.pause_seconds = plan.pause_seconds
+        client.chosen_retries = plan.chosen_retries
+        client.body_bytes = plan.body_bytes
+        if kind is Archivist:
+            client.on_backup = self.cluster.bodies.backed_up
+        if kind is Submitter:
+            client.burst, client.payload_bytes = plan.burst, plan.payload_bytes
+            client.deadly = plan.deadly
+            client.late_killers = plan.late_killers
+            client.is_limited = plan.limiters > 0
+        return client
 
     def _can_start(self, node: SimulatedNode) -> bool:
         return not node.refuses_to_start

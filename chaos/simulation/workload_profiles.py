@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from quorate.chaos.simulation.faults import clocks, generators, sequences
+from quorate.chaos.simulation.faults import clocks, generators, packs, sequences
 from quorate.chaos.simulation.faults.generators import FaultGenerator
 
 Seconds = tuple[float, float]
@@ -26,6 +26,16 @@ class WorkloadProfile(NamedTuple):
     # Whether seeds below `plan.ALL_FEATURES_FROM` draw it. One more changes their runs.
     is_drawn: bool = True
 
+
+# The fields of a plan in which nodes often write, read and delete packs.
+LARGE_BODIES: Mapping[str, tuple[Any, ...]] = {
+    "payload_bytes": (1_500, 6_000),
+    "body_bytes": (1_500, 6_000),
+    "pack_bytes": (2_000, 20_000, 20_000, 200_000),
+    "body_cache_bytes": (0, 10_000, 50_000),
+    "erase_seconds": (6.0, 12.0),
+    "snapshot_bytes": (20_000, 100_000),
+}
 
 PROFILES: dict[str, WorkloadProfile] = {
     "late-words": WorkloadProfile(
@@ -534,5 +544,37 @@ PROFILES["snoozed-restarts"] = PROFILES["snoozed"]._replace(
     fault_generators=(generators.kill,),
     pace=(0.8, 1.5),
     shape={**PROFILES["snoozed"].shape, "chosen_retries": (0.9,), "snapshot_bytes": (1_000,)},
+)
+PROFILES["bodies"] = WorkloadProfile(
+    "large bodies are stored and deleted while packs are damaged, disks fill up and members join",
+    (
+        *(packs.damage, packs.damage, packs.damage_sender, packs.crash, packs.crash),
+        *(generators.power_cut, generators.power_cut_many, generators.kill_then_power_cut),
+        *(packs.fail_writes, generators.fill_disk, generators.slow_disk, generators.add),
+        *(generators.isolate, generators.change_leader),
+    ),
+    (0.8, 2.5),
+    {
+        **LARGE_BODIES,
+        "nodes": (3,),
+        "seconds": (12.0,),
+        "submitters": (1,),
+        "workers": (1,),
+        "emitters": (0, 1),
+        "followers": (1,),
+        "step_workers": (1,),
+        "workflow_users": (0, 0, 1),
+        "readers": (0,),
+        "is_upgraded": (*[False] * 7, True),
+        "pause_seconds": (0.2, 0.4),
+        "burst": (1,),
+        "tail_entries": (1, 5, 5, 10_000),
+    },
+    is_drawn=False,
+)
+PROFILES["restored-bodies"] = PROFILES["bodies"]._replace(
+    why="disks with large bodies are restored from older copies, damaged or replaced",
+    fault_generators=(sequences.put_back, sequences.damage_late),
+    shape={**PROFILES["bodies"].shape, "seconds": (20.0,), "is_upgraded": (False,)},
 )
 DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from quorate.chaos.simulation.clients.caller import Caller, NotServed
+from quorate.chaos.simulation.clients.padding import label_of, padded
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import Dice, World
 from quorate.chaos.simulation.hosts.network import Network
@@ -50,6 +51,8 @@ DEMANDS = ((), (("api", 1),), (("api", 2),), (("api", 1), ("disk", 2)))  # Units
 KEYED = 0.3  # The share of tasks with an idempotency key.
 REPEATED = 0.1  # The share of submissions that repeat an earlier one.
 REPEATS_FROM_MAX = 20
+MARK = "<marked>"  # With large bodies, half of the tasks have this text in their data.
+RETENTIONS_MS = (Policy().retention_ms, 1, 500, 2_000)  # Only runs with large bodies use all.
 # A bit mask that marks every option as omitted from the submission.
 ALL_LEFT_OUT = (1 << len(TypeOptions._fields[1:])) - 1
 
@@ -58,6 +61,7 @@ class Client(Caller):
     """A client process that records its requests and the newest log index that it has seen."""
 
     chosen_retries = 0.0  # See `Plan`.
+    body_bytes = 0  # See `Plan`.
 
     def __init__(
         self,
@@ -79,6 +83,10 @@ class Client(Caller):
             node.replica is not None and node.replica.machine.version >= version
             for node in self.nodes
         )
+
+    def body(self, label: str) -> bytes:
+        """A result, or another body, that begins with *label*. The plan says how large it is."""
+        return padded(label.encode(), self.body_bytes)
 
     # Requests.
 
@@ -200,10 +208,11 @@ class Submitter(Client):
     def _new_task(self) -> NewTask:
         self._tasks += 1
         roll = self.dice
+        mark = MARK.encode() if self.body_bytes and self._tasks % 2 else b""
         return NewTask.of(
             f"{self.name}-{self._tasks}",
             self._new_type(),
-            roll.randbytes(roll.randint(0, self.payload_bytes)),
+            roll.randbytes(roll.randint(0, self.payload_bytes)) + mark,
             "application/octet-stream",
             queue=roll.choice(QUEUES),
             priority=roll.randint(0, 9),
@@ -213,6 +222,7 @@ class Submitter(Client):
                 backoff=Backoff(initial_ms=200),
                 timeout_ms=roll.choice((None, 2_000)),
                 ttl_ms=roll.choice((None, None, 4_000)),
+                retention_ms=roll.choice(RETENTIONS_MS) if self.body_bytes else RETENTIONS_MS[0],
             ),
             idempotency=self._new_key() if roll.random() < KEYED else None,
             left_out=roll.choice((0, ALL_LEFT_OUT, ALL_LEFT_OUT - 1)) if self.knows(3) else 0,
@@ -276,7 +286,7 @@ def tag_of(command: Command[Any]) -> str | None:
         case Register():
             return command.name
         case Complete():
-            return command.result.decode().rstrip()
+            return label_of(command.result).decode().rstrip()
         case Fail():
             return command.error
         case _:

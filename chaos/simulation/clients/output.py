@@ -25,7 +25,9 @@ class Emitter(Worker):
             first = offsets[kind]
             offsets[kind] += self.dice.randint(1, 3)
             values = tuple(
-                (b"%d/%d" % (lease.token, number)).ljust(
+                self.body(f"{kind.op[0]}{lease.token}/{number}")
+                if self.body_bytes
+                else (b"%d/%d" % (lease.token, number)).ljust(
                     self.dice.choice(LINE_BYTES) if kind is KeepLogs else 0
                 )
                 for number in range(first, offsets[kind])

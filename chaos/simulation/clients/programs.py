@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Literal, NamedTuple
 
-from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS
+from quorate.chaos.simulation.clients.clients import DEMANDS, QUEUES, TENANTS, Client
+from quorate.chaos.simulation.clients.padding import label_of
 from quorate.chaos.simulation.hosts.clock import Dice, dice
 from quorate.cluster.state_machine.new_task import Backoff, NewTask, Notify, Policy
 
@@ -40,7 +41,7 @@ class Program(NamedTuple):
 
 def program_of(payload: bytes) -> Program:
     """The program of the task that `new_workflow` has given this *payload*."""
-    depth, seed = map(int, payload.split())
+    depth, seed = map(int, label_of(payload).split())
     roll = dice(seed, "program")
     return Program(
         depth,
@@ -66,12 +67,13 @@ def _wait(roll: Dice, depth: int) -> Wait:
     return roll.choices([*waits], [*waits.values()])[0]
 
 
-def new_workflow(roll: Dice, task_id: str, *, depth: int, **options: Any) -> NewTask:
+def new_workflow(client: Client, task_id: str, *, depth: int, **options: Any) -> NewTask:
     """A task with a random program and random options, besides the given *options*."""
+    roll = client.dice
     return NewTask.of(
         task_id,
         WORKFLOW,
-        b"%d %d" % (depth, roll.getrandbits(32)),
+        client.body(f"{depth} {roll.getrandbits(32)}"),
         "text/plain",
         queue=roll.choice(QUEUES),
         priority=roll.choice((8, 9, 9)),  # Otherwise a backlog of other tasks would hold it up.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.chaos.simulation.clients.clients import QUEUES, Client
+from quorate.chaos.simulation.clients.clients import MARK, QUEUES, Client
 from quorate.chaos.simulation.history import Outcome
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
@@ -64,6 +64,7 @@ class Steward(Client):
         wanted = TaskFilter(
             status=self.dice.choice((None, TaskStatus.FAILED, TaskStatus.CANCELLED)),
             queue=self.dice.choice(QUEUES),
+            text=MARK if self.body_bytes else None,
         )
         await self.write_until_known(lambda _tag: ActOnTasks(operation, action, wanted))
 

@@ -129,9 +129,9 @@ class _Run:
                 await self._compensate()
         if self._copy.restarts < self._program.restarts:
             read = tuple(self._read.items())
-            await self._end(lambda tag: Restart(*self._run, tag.encode(), read=read))
+            await self._end(lambda tag: Restart(*self._run, self._worker.body(tag), read=read))
         size = self._dice.choice(RESULT_BYTES)
-        await self._end(lambda tag: Complete(*self._run, tag.encode().ljust(size)))
+        await self._end(lambda tag: Complete(*self._run, self._worker.body(tag).ljust(size)))
 
     async def _compensate(self) -> NoReturn:
         await self._emit(None)
@@ -210,7 +210,7 @@ class _Run:
         await self._emit(*self._dice.choice(((name,), (name, name), (name, None, name))))
         await self._worker.rest(self._dice.choice(FUNCTION_SECONDS))
         if self._dice.random() >= FAILED:
-            return NewStep(name, outcome.encode())
+            return NewStep(name, self._worker.body(outcome))
         if self._lease.attempt < self._lease.max_attempts:
             await self._end(partial(Fail, *self._run))
         return NewStep(name, error=outcome)
@@ -224,14 +224,15 @@ class _Run:
         if not (names and self._program.emits):
             return
         offset, self._sent = self._sent, self._sent + len(names)
-        values = tuple(b"%d/%d" % (self._lease.token, each) for each in range(offset, self._sent))
+        labels = [f"{self._lease.token}/{each}" for each in range(offset, self._sent)]
+        values = tuple(map(self._worker.body, labels))
         batch = Emit(*self._run, offset, values, steps=tuple(names) if any(names) else ())
         await self._send(lambda _tag: batch)
 
     async def _add(self, news: list[NewStep], *, continues: bool = False) -> None:
         depth, cursor = self._program.depth + 1, self._copy.cursor
         children = [
-            new_workflow(self._dice, "", depth=depth, limits=some_limits(self._dice))
+            new_workflow(self._worker, "", depth=depth, limits=some_limits(self._dice))
             for new in news
             if new.task is not None
         ]

@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
 from quorate.cluster.state_machine.step_values import STEPS_FROM
-from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release
+from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
 
 # How many tasks a worker prefetches beyond its slots. The worker asks for prefetching only in every
 # second `Offer` command (its request for tasks).
@@ -167,6 +167,8 @@ class Worker(Client):
         return asked.value if asked.outcome is Outcome.OK else ()
 
     async def _finish(self, lease: Lease) -> None:
+        for _ in range(self.dice.randrange(3) if self.body_bytes else 0):
+            await self.write(lambda tag: Report(lease.task_id, lease.token, self.body(tag)))
         # Some runs take longer than their lease, so that their results arrive late.
         await self.rest(self.dice.choice((0.05, 0.05, 0.05, 0.05, 2.0)))
         if self.chosen_retries and self.knows(4) and self.dice.random() < self.chosen_retries:
@@ -188,7 +190,7 @@ class Worker(Client):
                     lease.token,
                     tag,
                     started=started,
-                    exception=tag.encode() if knows_all else None,
+                    exception=self.body(tag) if knows_all else None,
                 )
             )
         else:
@@ -209,7 +211,9 @@ class Worker(Client):
             await self.write_until_known(chosen)
 
     async def _complete(self, lease: Lease) -> None:
-        await self.write_until_known(lambda tag: Complete(lease.task_id, lease.token, tag.encode()))
+        await self.write_until_known(
+            lambda tag: Complete(lease.task_id, lease.token, self.body(tag))
+        )
 
 
 def _is_over(attempt: Attempt) -> bool:

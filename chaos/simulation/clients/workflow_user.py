@@ -62,7 +62,7 @@ class WorkflowUser(Client):
         tasks: list[NewTask] = []
         for _ in range(roll.choice((1, 1, 2, 3))):
             task = new_workflow(
-                roll,
+                self,
                 self._new_name(),
                 depth=0,
                 limits=some_limits(roll),
@@ -81,7 +81,7 @@ class WorkflowUser(Client):
             return
         for task_id in await self._some_task(_UNFINISHED):
             name = self._new_name()
-            signal = Signal(task_id, self.dice.choice(SIGNALS), name.encode(), signal_id=name)
+            signal = Signal(task_id, self.dice.choice(SIGNALS), self.body(name), signal_id=name)
             self._signals.append(signal)
             await self._send(signal)
             kind = self.dice.choice((GetSteps, GetOutput))

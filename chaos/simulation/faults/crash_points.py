@@ -20,11 +20,22 @@ from quorate.cluster import crash_points
 # In a run's statistics, a crash is counted as this prefix plus the name of its crash point.
 CRASH = "crash at "
 
+_BODIES = "bodies."
 _CALL = re.compile(r'\breach\("([^"]+)"\)')
 
 
-@cache
 def points() -> tuple[str, ...]:
+    """The crash points that any run can reach. One more changes the plans of all seeds."""
+    return tuple(name for name in _all_points() if not name.startswith(_BODIES))
+
+
+def body_points() -> tuple[str, ...]:
+    """The crash points that only runs with small packs reach."""
+    return tuple(name for name in _all_points() if name.startswith(_BODIES))
+
+
+@cache
+def _all_points() -> tuple[str, ...]:
     """The sorted names of all crash points, found by searching the source for `reach` calls."""
     sources = Path(cluster.__file__).parent.rglob("*.py")
     return tuple(sorted({name for each in sources for name in _CALL.findall(each.read_text())}))

@@ -199,10 +199,17 @@ def fill_disk(cluster: Cluster, name: Argument) -> None:
     cluster.judge.calm.disturb(node.name, until=float("inf"))
 
 
+def refuse_packs(cluster: Cluster, name: Argument) -> None:
+    node = cluster.named(str(name))
+    node.host.disk.refuses_packs = True
+    cluster.judge.excuses[node.name] = "its disk had no room for a pack"
+    cluster.judge.calm.disturb(node.name, until=float("inf"))
+
+
 def mend_disks(cluster: Cluster) -> None:
     for node in cluster.nodes:
         disk = node.host.disk
-        disk.is_full = disk.fails_next_sync = False
+        disk.is_full = disk.refuses_packs = disk.fails_next_sync = False
         if disk.sync_seconds != cluster.plan.sync_seconds or node.name in cluster.judge.excuses:
             disk.sync_seconds = cluster.plan.sync_seconds
             cluster.judge.calm.mend(node.name)
@@ -215,6 +222,12 @@ def flip_bit(cluster: Cluster, name: Argument) -> None:
     where = node.host.disk.flip_bit()
     if where is not None:
         cluster.judge.excuses[node.name] = where
+
+
+def damage_packs(cluster: Cluster, name: Argument, how: Argument, share: Argument) -> None:
+    """Damage a share of a node's packs. That is no reason for the node to stop."""
+    count = cluster.named(str(name)).host.disk.damage_packs(str(how), float(share))
+    cluster.judge.happened["packs damaged"] += count
 
 
 def wipe(cluster: Cluster, name: Argument) -> None:
@@ -280,6 +293,6 @@ KINDS: dict[str, Callable[..., None]] = {
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
         damage_then_replace, damage_then_restart, return_from_afar,
-        correct_clock, sleep_all, upgrade,
+        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs,
     )
 }  # fmt: skip

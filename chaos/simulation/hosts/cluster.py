@@ -16,6 +16,7 @@ from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.disk import Disk
 from quorate.chaos.simulation.hosts.network import Link, Network
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
+from quorate.chaos.simulation.invariants.bodies import BodyPromises
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
@@ -35,6 +36,7 @@ class Cluster:
             world, dice(plan.seed, "network"), Link(plan.latency, split=plan.split)
         )
         self.judge = Judge(world, self.network)
+        self.bodies = BodyPromises(self.judge, plan)
         self.crashes = Crashes(world)
         self._numbers = count(1)
         names = [self._next_name() for _ in range(plan.nodes)]
@@ -62,7 +64,7 @@ class Cluster:
         plan = self.plan
         addresses = {each: f"{each}:{RAFT_PORT}" for each in members}
         addresses[node_id or name] = f"{name}:{RAFT_PORT}"
-        return SimulatedNode(
+        node = SimulatedNode(
             self.world,
             self.network,
             self._host(name),
@@ -75,6 +77,14 @@ class Cluster:
             snapshot_bytes=plan.snapshot_bytes,
             tail_entries=plan.tail_entries,
         )
+        node.configure(
+            pack_bytes=plan.pack_bytes,
+            body_cache_bytes=plan.body_cache_bytes,
+            erase_seconds=plan.erase_seconds,
+        )
+        if plan.body_bytes:
+            node.host.disk.on_change = lambda: self.bodies.disk_changed(node)
+        return node
 
     def _next_name(self) -> str:
         return f"node{next(self._numbers)}"

@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from math import ceil
 from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.hosts.clock import Dice, Died
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 Seconds = tuple[float, float]
 Files = dict[str, bytes]
+
+PACK = ".pack"  # The suffix of the files that hold bodies.
 
 
 class File:
@@ -43,11 +46,14 @@ class Disk:
     def __init__(self, dice: Dice, *, sync_seconds: Seconds = (0.0003, 0.003)) -> None:
         self.files: dict[str, File] = {}
         self.is_full = False
+        self.refuses_packs = False  # Whether it is full only for packs.
         self.fails_next_sync = False
         self.is_abandoned = False  # The process that used the disk died, so its writes now fail.
         self.sync_seconds = sync_seconds
         self.replacements = 0  # How often it was wiped, or replaced by a copy.
         self.damage: list[str] = []  # Injected damage that may make the product refuse to start.
+        self.originals: list[bytes] = []  # What each file contained before a fault damaged it.
+        self.on_change: Callable[[], None] = lambda: None  # A file was replaced or removed.
         self._dice = dice
         # How many more disk calls succeed before the process dies.
         self._calls_left: int | None = None
@@ -109,6 +115,25 @@ class Disk:
         if not names:
             return None
         name = self._dice.choice(names)
+        self.originals.append(bytes(self.files[name].content))
+        return self._flip_bit_of(name)
+
+    def damage_packs(self, how: str, share: float) -> int:
+        """Flip a bit in a *share* of the packs, cut them short, or lose them. Return how many."""
+        packs = sorted(n for n, file in self.files.items() if n.endswith(PACK) and file.content)
+        names = self._dice.sample(packs, ceil(len(packs) * share))
+        for name in names:
+            content = bytes(self.files[name].content)
+            self.originals.append(content)
+            if how == "flip":
+                self._flip_bit_of(name)
+            elif how == "cut":
+                self.files[name] = File(content[: self._dice.randrange(len(content))])
+            else:
+                del self.files[name]
+        return len(names)
+
+    def _flip_bit_of(self, name: str) -> str:
         content = self.files[name].content
         offset = self._dice.randrange(len(content))
         content[offset] ^= 1 << self._dice.randrange(8)
@@ -147,18 +172,20 @@ class Disk:
 
     def replace(self, name: str, content: bytes) -> None:
         """Replace the file *name* atomically and durably."""
-        if self.is_full:
+        if self.is_full or (self.refuses_packs and name.endswith(PACK)):
             raise OSError(errno.ENOSPC, "No space left on device", name)
         reach("storage.before_draft_synced")
         reach("storage.before_draft_renamed")
         with self._may_die():
             self.files[name] = File(content)
+        self.on_change()
         reach("storage.after_draft_renamed")
 
     def remove(self, name: str) -> None:
         """Remove *name* durably."""
         with self._may_die():
             self.files.pop(name, None)
+        self.on_change()
         reach("storage.file_removed")
 
     def create(self, name: str) -> None:

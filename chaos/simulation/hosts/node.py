@@ -188,9 +188,11 @@ class SimulatedNode:
 
     def install(self, version: int) -> None:
         """From its next start on, the node supports the rules up to *version*."""
-        self._settings = replace(
-            self._settings, newest_version=version, upgrade_after_seconds=UPGRADE_SECONDS
-        )
+        self.configure(newest_version=version, upgrade_after_seconds=UPGRADE_SECONDS)
+
+    def configure(self, **settings: Any) -> None:
+        """From its next start on, the node has these `ReplicaSettings`."""
+        self._settings = replace(self._settings, **settings)
 
     def renew(self) -> None:
         """Start the node. If its disk is damaged, wipe it first, as the error message advises."""

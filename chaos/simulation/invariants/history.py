@@ -103,7 +103,7 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
             timekeeping.note_term(applied.term, applied.reading)
         if applied.command is not None:
             promises.before()
-            done = _apply(machine, index, applied)
+            done = apply_entry(machine, index, applied)
             broken += promises.after(index, done.answered, done.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
@@ -126,7 +126,7 @@ def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
         event
         for index, applied in sorted(ledger.items())
         if applied.command is not None
-        for event in _apply(machine, index, applied).events
+        for event in apply_entry(machine, index, applied).events
     ]
 
 
@@ -158,7 +158,8 @@ def _accepted_outcomes(done: Done, tokens: dict[str | None, int]) -> Iterator[Ac
                 yield AcceptedOutcome(command, (before.get(command.task_id, now), now))
 
 
-def _apply(machine: StateMachine, index: int, applied: Applied) -> Done:
+def apply_entry(machine: StateMachine, index: int, applied: Applied) -> Done:
+    """Apply one entry of the merged log, which must have commands."""
     assert applied.command is not None
     entry = codec.unpack_entry(applied.command)
     commands = [command for group in entry.groups for command in group.commands]

@@ -8,7 +8,7 @@ be leased. The order of effects within one entry is not checked.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
@@ -42,6 +42,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Register,
     ResumeNode,
 )
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import CANCEL
 from quorate.cluster.state_machine.tasks.commands import Removed
 
@@ -99,7 +100,8 @@ class _Begun(NamedTuple):
                 return False
             wanted = command.filter
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
-            return is_wanted and status in _CHANGED_BY[command.action]
+            has_text = (wanted.text or "").encode() in task.payload  # No result has the text.
+            return is_wanted and has_text and status in _CHANGED_BY[command.action]
         if command.queue not in (None, queue):
             return False
         if isinstance(command, PurgeQueue):
@@ -123,6 +125,7 @@ class _LastSeen:
     status: str | None
     moved_ms: int  # The wall time at which the task last changed.
     spec: TaskSpec
+    payload: bytes = field(repr=False)
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
 
@@ -237,8 +240,9 @@ class Promises:
         elif event.kind == "submitted":
             task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id)
             spec = TaskSpec("", "") if task is None else task.spec.plain
+            payload = self._machine.state.answer(State.read, task.payload if task else b"", {})
             self._places[event.task_id] = _LastSeen(
-                index, index, event.status, self._machine.wall_time_ms, spec
+                index, index, event.status, self._machine.wall_time_ms, spec, payload
             )
         elif event.task_id in self._places:
             place = self._places[event.task_id]

@@ -1,0 +1,189 @@
+"""Checks where the contents of large bodies are: on the disks, in backups, and in memory.
+
+It looks for a body's bytes in a file's bytes, so it relies neither on the format of packs nor on
+what a node believes that it has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import msgpack
+
+from quorate.chaos.simulation.history import Attempt
+from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
+from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.invariants.history import apply_entry
+from quorate.chaos.simulation.invariants.lost_workers import Finding
+from quorate.chaos.simulation.invariants.raft import Judge
+from quorate.chaos.simulation.plan import Plan
+from quorate.cluster import body_frames, codec
+from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
+from quorate.cluster.state_machine.bodies import Bodies
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
+from quorate.cluster.state_machine.workflows.commands import Restart
+
+READ = "a client reads the bodies that were written"
+DURABLE = "a disk holds the bodies of its snapshot"
+REPAIRED = "damaged bodies are repaired"
+BACKED_UP = "a backup holds all bodies"
+ERASED = "dead bodies leave the disks"
+NOT_READ = "applying an entry reads no body"
+BOUNDED = "the bodies in memory are limited"
+
+
+class _AllBodies(Bodies):
+    """Every body that the log has created."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.contents = self._contents
+        self.was_read = False
+
+    def get(self, stored: Stored) -> bytes | None:
+        self.was_read = True
+        return super().get(stored)
+
+
+class _Holdings(NamedTuple):
+    """A disk's newest snapshot, and the file in which each of its bodies was last seen."""
+
+    snapshot: File | None
+    files: dict[Stored, File | None]
+
+
+class BodyPromises:
+    """Follows the applied log, and compares the bodies that it creates with those of the nodes."""
+
+    def __init__(self, judge: Judge, plan: Plan) -> None:
+        self._judge = judge
+        self._plan = plan
+        self._bodies = _AllBodies()
+        self._machine = StateMachine(bodies=self._bodies)
+        self._entries = 0  # How many of the judge's entries it has applied.
+        self._holdings: dict[str, _Holdings] = {}
+
+    def disk_changed(self, node: SimulatedNode) -> None:
+        """Check that the node would lose no body if it lost its power now."""
+        disk = node.host.disk
+        for stored in self._lacking(node.name, disk):
+            if not any(self._bodies.contents[stored] in each for each in disk.originals):
+                self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
+                return
+
+    def backed_up(self, node: SimulatedNode, backup: bytes) -> None:
+        """Check a backup that *node* has sent without an error."""
+        self._catch_up()
+        self._judge.happened["backups"] += 1
+        reader, bodies = FrameReader(), Bodies()
+        frames = list(reader.feed(backup))[1:]
+        for frame in filter(body_frames.is_bodies, frames):
+            for stored, content in body_frames.unpack_bodies(frame):
+                bodies.add(stored, content)
+        lacking = [s for s in _references(frames) if bodies.get(s) != self._bodies.contents[s]]
+        if lacking or not reader.is_whole:
+            self._judge.broken(BACKED_UP, f"that of {node.name} lacks {lacking[:1] or 'its end'}")
+
+    def dead(self) -> list[Stored]:
+        """The bodies to which the newest state does not refer, unless a live one contains them."""
+        self._catch_up()
+        contents = self._bodies.contents
+        live = set(_references(codec.dump_state_machine(self._machine)))
+        kept = b"".join([contents[stored] for stored in live])
+        return [each for each in contents if each not in live and contents[each] not in kept]
+
+    def unsettled(self, node: SimulatedNode, dead: Sequence[Stored]) -> Iterator[Finding]:
+        """What *node* has yet to repair, and which of the bodies *dead* it has yet to erase."""
+        self._holdings.pop(node.name, None)
+        for stored in self._lacking(node.name, node.host.disk):
+            yield REPAIRED, f"{node.name} still lacks {stored}"
+        for stored in reversed(dead):
+            for name, file in node.host.disk.files.items():
+                if self._bodies.contents[stored] in file.content:
+                    yield ERASED, f"{name} of {node.name} still has {stored}"
+
+    def _lacking(self, host: str, disk: Disk) -> Iterator[Stored]:
+        """The bodies of the newest snapshot that are neither in it nor in a pack."""
+        newest = max((name for name in disk.files if name.endswith(".snapshot")), default=None)
+        if newest is None:
+            return
+        self._catch_up()
+        snapshot, held = disk.files[newest], self._holdings.get(host, _Holdings(None, {}))
+        if held.snapshot is not snapshot:
+            held = _Holdings(snapshot, {each: held.files.get(each) for each in _listed(snapshot)})
+            self._holdings[host] = held
+        packs = [file for name, file in reversed(disk.files.items()) if name.endswith(PACK)]
+        files = dict.fromkeys([snapshot, *packs])
+        for stored, file in held.files.items():
+            if file not in files:
+                content = self._bodies.contents[stored]
+                holders = (f for f in files if f.content.find(content, 0, f.durable_bytes) >= 0)
+                held.files[stored] = next(holders, None)
+            if held.files[stored] is None:
+                yield stored
+
+    def _catch_up(self) -> None:
+        for index, applied in list(self._judge.ledger.items())[self._entries :]:
+            self._entries += 1
+            if applied.command is not None:
+                self._bodies.was_read = False
+                apply_entry(self._machine, index, applied)
+                if self._bodies.was_read:
+                    self._judge.broken(NOT_READ, f"entry {index} has read one")
+
+
+def judge_reads(attempts: Sequence[Attempt]) -> Iterator[Finding]:
+    """Compare the tasks and leases that clients got with what clients sent, and not with a state.
+
+    `output.py` and `workflows/` do the same for output, logs, steps and signals.
+    """
+    asked = [each.asked for each in attempts]
+    payloads = {t.id: t.payload for each in asked if isinstance(each, Submit) for t in each.tasks}
+    results = {(each.task_id, each.result) for each in asked if isinstance(each, Complete)}
+    reports = {
+        (each.task_id, each.progress if isinstance(each, Report) else each.checkpoint)
+        for each in asked
+        if isinstance(each, Report | Restart)
+    }
+    for attempt in attempts:
+        for got in attempt.value if type(attempt.value) is tuple else (attempt.value,):
+            if not isinstance(got, TaskView | Lease):
+                continue
+            task_id, result = (
+                (got.task_id, None) if isinstance(got, Lease) else (got.id, got.result)
+            )
+            if (
+                got.payload != payloads.get(task_id, got.payload)
+                or (result is not None and (task_id, result) not in results)
+                or (got.progress is not None and (task_id, got.progress) not in reports)
+            ):
+                yield READ, f"{attempt.process} read {task_id} on {attempt.node}"
+                return
+
+
+def _listed(snapshot: File) -> list[Stored]:
+    try:
+        return _references(list(FrameReader().feed(bytes(snapshot.content)))[1:])
+    except FrameDamaged:
+        return []  # A fault has damaged it, so the node will not start from it.
+
+
+def _references(frames: Iterable[bytes]) -> list[Stored]:
+    """The references in the state's sections, whatever the live list after them says."""
+    found = []
+
+    def note(code: int, raw: bytes) -> None:
+        if code == codec.STORED_TYPE:
+            found.append(body_frames.unpack_reference(raw))
+        else:
+            msgpack.unpackb(raw, ext_hook=note)
+
+    for frame in frames:
+        if not (body_frames.is_bodies(frame) or body_frames.is_live_list(frame)):
+            msgpack.unpackb(frame, ext_hook=note)
+    return found
