@@ -31,7 +31,7 @@ from quorate.cluster.state_machine.records.workflows import SharedOutcome
 from quorate.cluster.state_machine.step_values import OPEN
 
 BLOB_BYTES: Final = 40  # Overhead of a `bytes` object, including rounding.
-STORED_BYTES: Final = 190  # A reference to a body, with its numbers and its digest.
+STORED_BYTES: Final = 240  # A reference to a body, with its numbers and its digest.
 JOINED_BYTES: Final = 110
 TEXT_BYTES: Final = 56  # Overhead of a string.
 PAIR_BYTES: Final = 64  # Size of a pair and of the reference to it in a tuple.
