@@ -109,8 +109,10 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands.append(RaiseVersion(VERSIONS[-1]))
         if index == count - count // 10:  # Tasks then take all the disk space that they may.
             commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
-        if index == count - count // 20:  # Whatever the seed, the memory becomes full.
+        if index == count // 2 + 20:  # Whatever the seed, the memory becomes full.
             commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
+        if index == count // 2 + 25:
+            commands.append(BeginTerm("node1", memory_bytes_max=1 << 30))
         yield _applied(machine, commands, index, cluster_ms)
 
 
