@@ -6,17 +6,20 @@ comes from one state: the current one. A loaded body cannot be outdated, because
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Mapping
+import logging
 from typing import Protocol, TypeVar
 
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.state_machine.bodies import BodiesMissing
-from quorate.cluster.state_machine.machine import NOTHING_LOADED, StateMachine
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 
+logger = logging.getLogger(__name__)
+
 A = TypeVar("A")
+
+LOADS_MAX = 10  # For one answer. Two are enough unless the state changes.
 
 
 class Load(Protocol):
@@ -34,35 +37,34 @@ class BodyReads:
         self._machine = machine
         self._load = load
 
-    async def answer(
-        self,
-        query: Query[A],
-        timeout_seconds: float,
-        loaded: Mapping[Stored, bytes] = NOTHING_LOADED,
-    ) -> A:
+    async def answer(self, query: Query[A], timeout_seconds: float) -> A:
         """Answer *query*. This waits only for bodies, and never after the answer.
 
         Raises:
-            BodyUnavailable: the answer still needs a body that could not be loaded.
+            BodyUnavailable: the answer still needs a body that could not be loaded, or it needs
+                other bodies after every load.
         """
-        asked: frozenset[Stored] = frozenset()
-        deadline = None
-        while True:
+        try:
+            return self._machine.answer(query)
+        except BodiesMissing as error:
+            missing, found = error.bodies, error.found
+        lost: dict[Stored, bytes] = {}
+        for _ in range(LOADS_MAX):
+            loaded = await self._load(missing, timeout_seconds=timeout_seconds)
+            lost |= {each: b"" for each in missing if each not in loaded}
+            skipped = lost if query.skips_lost_bodies else {}
             try:
-                return self._machine.answer(query, loaded)
+                answer = self._machine.answer(query, {**skipped, **found, **loaded})
             except BodiesMissing as error:
-                missing = error.bodies
-            if lost := tuple([each for each in missing if each in asked]):
+                missing, found = error.bodies, error.found
+            else:
+                if skipped:
+                    logger.warning("a list or search skips %d unreadable bodies", len(skipped))
+                return answer
+            if needed := tuple([each for each in missing if each in lost]):
                 raise BodyUnavailable(
-                    f"body {lost[0].number} ({lost[0].size:,} bytes) could not be read from this "
-                    f"node's disk or from another node within {timeout_seconds:g} s",
-                    lost,
+                    f"body {needed[0].number} ({needed[0].size:,} bytes) could not be read from "
+                    f"this node's disk, or from another node within {timeout_seconds:g} s",
+                    needed,
                 )
-            now = asyncio.get_running_loop().time()
-            if deadline is None:
-                deadline = now + timeout_seconds
-            elif now > deadline:
-                raise BodyUnavailable(f"reading bodies took longer than {timeout_seconds:g} s")
-            asked = asked.union(missing)
-            # Each load gets the whole time, so that no body counts as lost for lack of time.
-            loaded = {**loaded, **await self._load(missing, timeout_seconds=timeout_seconds)}
+        raise BodyUnavailable(f"the bodies changed {LOADS_MAX} times while they were read")

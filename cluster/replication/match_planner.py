@@ -6,8 +6,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
+from contextlib import suppress
 
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
@@ -16,9 +16,6 @@ from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.operations.text_matches import FindMatches
-from quorate.cluster.state_machine.payloads import Stored
-
-logger = logging.getLogger(__name__)
 
 
 class MatchPlanner:
@@ -47,7 +44,7 @@ class MatchPlanner:
         if operation is None or not operation.awaits_matches:
             return
         if self._step is None and not self._sequencer.is_busy(Duty.MATCHES):
-            self._step = asyncio.create_task(self._search(operation.id))
+            self._step = asyncio.create_task(self._search())
             self._step.add_done_callback(self._ended)
 
     def stop(self) -> None:
@@ -55,23 +52,11 @@ class MatchPlanner:
         if self._step is not None:
             self._step.cancel()
 
-    async def _search(self, operation_id: str) -> None:
-        skipped: dict[Stored, bytes] = {}
-        while True:
-            try:
-                command = await self._reads.answer(FindMatches(), PROPOSE_TIMEOUT_SECONDS, skipped)
-                break
-            except BodyUnavailable as error:
-                # Waiting for a lost body would hold up all later operations.
-                logger.warning(
-                    "operation %s does not search %d bodies: %s",
-                    operation_id,
-                    len(error.bodies),
-                    error,
-                )
-                skipped |= dict.fromkeys(error.bodies, b"")
-        if command is not None:
-            self._sequencer.decide(Duty.MATCHES, command)
+    async def _search(self) -> None:
+        with suppress(BodyUnavailable):  # The tasks kept changing. `look` starts the step again.
+            command = await self._reads.answer(FindMatches(), PROPOSE_TIMEOUT_SECONDS)
+            if command is not None:
+                self._sequencer.decide(Duty.MATCHES, command)
 
     def _ended(self, step: asyncio.Task[None]) -> None:
         self._step = None

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.payloads import Joined, Stored
+from quorate.cluster.state_machine.payloads import Joined, Stored, size_of
 
 
 class Bodies:
@@ -35,9 +35,10 @@ class Bodies:
 class BodiesMissing(Exception):
     """A query needs bodies that are not in memory. Load them, and ask again."""
 
-    def __init__(self, bodies: tuple[Stored, ...]) -> None:
+    def __init__(self, bodies: tuple[Stored, ...], found: Mapping[Stored, bytes]) -> None:
         super().__init__(bodies)
         self.bodies = bodies
+        self.found = found  # The others that it needs. They may leave the memory meanwhile.
 
 
 class Reader:
@@ -45,7 +46,7 @@ class Reader:
 
     def __init__(self, bodies: Bodies, loaded: Mapping[Stored, bytes]) -> None:
         self.size = 0  # Of the missing bodies too, so it does not depend on what is in memory.
-        self.missing: list[Stored] = []
+        self._missing: list[Stored] = []
         self._bodies = bodies
         self._loaded = loaded
         self._contents: dict[Stored, bytes] = {}
@@ -55,14 +56,21 @@ class Reader:
         if isinstance(payload, bytes):
             return payload
         if isinstance(payload, Joined):
-            return b"".join(map(self.read, payload.parts))
+            content = b"".join(map(self.read, payload.parts))
+            return content if len(content) == size_of(payload) else b""
         if payload not in self._contents:
             self._contents[payload] = self._find(payload)
         return self._contents[payload]
+
+    def check(self) -> None:
+        """Raise `BodiesMissing` if a body was missing."""
+        if self._missing:
+            found = {stored: content for stored, content in self._contents.items() if content}
+            raise BodiesMissing(tuple(self._missing), found)
 
     def _find(self, stored: Stored) -> bytes:
         self.size += stored.size
         content = self._loaded[stored] if stored in self._loaded else self._bodies.get(stored)
         if content is None:
-            self.missing.append(stored)
+            self._missing.append(stored)
         return content or b""

@@ -126,6 +126,11 @@ def new_stored_size(content: bytes | None) -> int:
     return len(content) if content is not None and len(content) > INLINE_BYTES_MAX else 0
 
 
+def is_lost(payload: Payload | None, content: bytes | None) -> bool:
+    """Whether reading *payload* has given an empty *content* in place of a stored body."""
+    return not content and not is_inline(payload)
+
+
 def is_same(kept: Payload | None, given: bytes) -> bool:
     """Whether a command repeats a payload. This reads no body."""
     if isinstance(kept, Stored):

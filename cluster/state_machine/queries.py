@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 A_co = TypeVar("A_co", covariant=True)
 # Whether the reader may see the queue with this name. A list leaves out all other queues.
@@ -25,3 +25,6 @@ READ_BYTES_MAX = 7 << 20
 @dataclass(frozen=True, slots=True)
 class Query(Generic[A_co]):
     """A question about the state; A_co is the type of its answer."""
+
+    # Whether a body that no node has is passed as empty, so that it does not hide all other tasks.
+    skips_lost_bodies: ClassVar[bool] = False

@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import Final, TypeVar
 
 from quorate.cluster.state_machine import event_history, payloads
-from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing, Reader
+from quorate.cluster.state_machine.bodies import Bodies, Reader
 from quorate.cluster.state_machine.event_history import Ring
 from quorate.cluster.state_machine.events import EVENT_ERROR_MAX, Event
 from quorate.cluster.state_machine.new_task import TaskSpec
@@ -169,8 +169,8 @@ class State:
         finally:
             reader = self._reader
             self._loaded = self._reader = None
-        if reader is not None and reader.missing:
-            raise BodiesMissing(tuple(reader.missing))
+        if reader is not None:
+            reader.check()
         return answer
 
     def read(self, payload: Payload) -> bytes:

@@ -6,7 +6,7 @@ The command line imports this module, so it must not import the server.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, Literal, TypedDict, cast
+from typing import Annotated, Any, Literal, NotRequired, TypedDict, cast
 
 import msgspec
 
@@ -139,6 +139,9 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
+    body_unavailable: NotRequired[
+        Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
+    ]
 
 
 class BriefTask(TypedDict):
@@ -164,12 +167,12 @@ _CHECKPOINT_READERS: Mapping[str, Callable[[bytes], _Checkpointed]] = {
 
 
 def shown_task(view: TaskView) -> TaskResponse:
-    """A task as clients get it. Fields that do not apply are null, never absent."""
+    """A task as clients get it. Fields that do not apply are null, except `body_unavailable`."""
     parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else _split(progress)
     counts = view.step_counts
-    return {
+    shown: TaskResponse = {
         "id": view.id,
         "type": view.type,
         "data": Stored(view.payload, view.content_type),
@@ -201,7 +204,11 @@ def shown_task(view: TaskView) -> TaskResponse:
         "parent": None if view.extras is None else view.extras.parent,
         "step_counts": None if counts is None else {name.value: count for name, count in counts},
         "blocked_on": list(view.blocked_on),
+        "body_unavailable": True,
     }
+    if not view.has_lost_bodies:
+        del shown["body_unavailable"]
+    return shown
 
 
 def tasks_fitting(tasks: Sequence[TaskView], bytes_max: int) -> int:

@@ -51,6 +51,8 @@ def report_matches(state: State, command: ReportMatches) -> Noted:
 class FindMatches(Query[ReportMatches | None]):
     """The command for which the current operation waits; None if it does not wait."""
 
+    skips_lost_bodies: ClassVar[bool] = True
+
 
 @answers(FindMatches, scope=all_queues, hides=Hides.NOTHING)
 def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:

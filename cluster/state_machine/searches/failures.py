@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from itertools import islice
 from operator import add
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.new_task import (
@@ -68,6 +68,7 @@ class Failures(NamedTuple):
 class ListFailures(Query[Failures]):
     """The matching dead letters, grouped by task type and error pattern, newest first."""
 
+    skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
     cursor: int | None = None  # The `next` cursor of the previous answer.
     namespace: str = DEFAULT_NAMESPACE

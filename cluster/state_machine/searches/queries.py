@@ -7,9 +7,9 @@ rest, the caller continues from the cursor in the answer.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
-from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine import calendar, payloads
 from quorate.cluster.state_machine.model import RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
@@ -71,6 +71,7 @@ class TaskView(NamedTuple):
     schedule: str | None = None  # The schedule that submitted the task.
     step_counts: tuple[tuple[StepStatus, int], ...] | None = None
     blocked_on: tuple[str, ...] = ()  # The first of the steps that a blocked task waits for.
+    has_lost_bodies: bool = False  # Only in lists: some of its bodies are shown as null.
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +122,7 @@ class TaskPage(NamedTuple):
 class ListTasks(Query[TaskPage]):
     """The tasks that match, newest first."""
 
+    skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
     limit: int = 50
     cursor: int | None = None  # The `next` cursor of the previous page.
@@ -147,7 +149,7 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
         if look.task is not None:
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
-            found.append(task_view(state, look.task))
+            found.append(_listed(state, look.task))
         bound = look.cursor
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
@@ -168,6 +170,7 @@ class TaskCount(NamedTuple):
 class CountTasks(Query[TaskCount]):
     """The number of tasks that `ActOnTasks` would change."""
 
+    skips_lost_bodies: ClassVar[bool] = True
     action: OperationKind
     filter: TaskFilter
     cursor: int | None = None  # The `next` cursor of the previous answer.
@@ -203,6 +206,7 @@ class DeadPage(NamedTuple):
 class ListDead(Query[DeadPage]):
     """The dead letters that match every given filter."""
 
+    skips_lost_bodies: ClassVar[bool] = True
     queue: str | None = None
     type: str | None = None
     limit: int = 50
@@ -227,7 +231,7 @@ def list_dead(state: State, query: ListDead) -> DeadPage:
         if state.has_read(READ_BYTES_MAX):
             following = tasks[len(views) - 1].sort_key
             break
-        views.append(task_view(state, task))
+        views.append(_listed(state, task))
     return DeadPage(tuple(views), total, following)
 
 
@@ -273,6 +277,22 @@ def task_view(state: State, task: Task) -> TaskView:
         step_counts=None if run.steps is None else run.steps.counts(),
         blocked_on=() if run.steps is None else blocked_on(run.steps),
     )
+
+
+def _listed(state: State, task: Task) -> TaskView:
+    """Like `task_view`, without the bodies that are lost: see `Query.skips_lost_bodies`."""
+    view, run = task_view(state, task), task.run or _NO_RUN
+    if not state.has_read(0):
+        return view
+    if payloads.is_lost(task.payload, view.payload):
+        view = view._replace(payload=b"null", content_type=payloads.JSON, has_lost_bodies=True)
+    if payloads.is_lost(run.progress, view.progress):
+        view = view._replace(progress=None, has_lost_bodies=True)
+    if payloads.is_lost(run.result, view.result):
+        view = view._replace(result=None, has_lost_bodies=True)
+    pairs = zip(run.exceptions, view.exceptions, strict=True)
+    left = tuple(shown for kept, shown in pairs if not payloads.is_lost(kept[2], shown[2]))
+    return view if left == view.exceptions else view._replace(exceptions=left, has_lost_bodies=True)
 
 
 def _exceptions(state: State, run: Run) -> tuple[RaisedException, ...]:

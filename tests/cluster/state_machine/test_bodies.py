@@ -204,6 +204,30 @@ def test_a_query_reports_all_that_it_misses_at_once(driver, query):
     assert len(missing.value.bodies) == 3
 
 
+@pytest.mark.parametrize("site", ["data", "result", "progress", "exception"])
+def test_a_list_marks_only_the_task_whose_body_is_lost(driver, site):
+    send, query = SITES[site]
+    driver.start("a")
+    send(driver)
+    driver.submit("intact", payload=LARGE)
+
+    page = driver.machine.answer(ListTasks(), {reference(1, LARGE): b""})
+
+    (marked,) = [task for task in page.tasks if task.has_lost_bodies]
+    assert (marked.id, page.tasks[0].payload) == (query.task_id, LARGE)
+    assert "b''" not in repr(marked)
+
+
+def test_a_query_that_misses_bodies_passes_on_those_that_it_has_found(driver):
+    driver.submit("a", "b", payload=LARGE)
+    first = {reference(1, LARGE): LARGE}
+
+    with pytest.raises(BodiesMissing) as missing:
+        cold(driver).answer(ListTasks(), first)
+
+    assert (missing.value.found, missing.value.bodies) == (first, (reference(2, LARGE),))
+
+
 @pytest.mark.parametrize("listing", [ListTasks, ListDead])
 def test_a_page_ends_when_it_has_read_enough(driver, listing):
     driver.submit(*"0123456789", payload=MIB)

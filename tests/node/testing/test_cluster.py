@@ -44,6 +44,18 @@ async def test_a_test_with_a_loop_runs_tasks(quorate_cluster: MemoryCluster) -> 
     assert greetings == ["Hello Ada", "Hello Alan"]
 
 
+def test_a_removed_task_keeps_its_large_bodies_for_the_test(quorate_cluster: MemoryCluster) -> None:
+    name = "World" * 1_000
+    with BlockingClient(quorate_cluster.url) as client:
+        client.submit(greet.using(retention=0), name)
+    quorate_cluster.serve(greet)
+    quorate_cluster.run_until_idle()
+
+    (submitted,) = quorate_cluster.submitted(greet)
+
+    assert (submitted["data"], submitted.result) == (name, f"Hello {name}")
+
+
 def test_a_worker_may_come_later_and_another_one_too(quorate_cluster: MemoryCluster) -> None:
     with BlockingClient(quorate_cluster.url) as client:
         handle = client.submit(greet, "World")
