@@ -1,4 +1,4 @@
-"""Check and encode usual bodies without running Python code for each value.
+"""Check and encode usual bodies in C; Python code runs only for each float of JSON.
 
 Nothing is refused here. Each function returns exactly what the general code in `encoding.py` would,
 or raises `Unusual` to leave the body to that code.
@@ -20,7 +20,7 @@ import msgspec
 
 from quorate.gateway.wire import pieces
 
-VALUES_MAX = 120_000  # One call handles so many in a few milliseconds, and keeps the GIL meanwhile.
+VALUES_MAX = 120_000  # One call handles so many in 5 to 35 ms, and keeps the GIL meanwhile.
 ITEMS_MAX = 1_000
 BYTES_MEMBER = "$bytes"
 
@@ -33,7 +33,6 @@ _FLOAT_MIN, _FLOAT_MAX = 1e-4, 1e16
 # type that `_shallow_values` builds.
 _TYPED_LEVELS = 8
 _OUTER_LEVELS = 3  # A message, a frame and a body.
-_EXPONENT = re.compile(rb"e[-+0-9][0-9]{1,3}(?:[,\]}]|\Z)")
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _LONG_NUMBER = b"0" * 19  # All integers with fewer digits fit into 64 bits.
 _ESCAPED_COLON = re.compile(rb"\\u003[aA]")
@@ -74,7 +73,7 @@ def from_json(body: bytes, levels: int, stored: str | None = None) -> object:
     if _may_have_bytes(compact) or _may_have_duplicates(body, compact):
         raise Unusual
     _check_depth(value, levels)
-    if payload is not None and not _may_have_unusual_floats(payload):
+    if payload is not None:
         value[stored] = Encoded(value[stored], payload)
     return value
 
@@ -84,7 +83,7 @@ def from_stored_json(payload: bytes) -> object:
     if _may_have_bytes(payload):
         raise Unusual
     try:
-        return _decode_json(payload)
+        return _decode_stored_json(payload)
     except _FAILURES:
         raise Unusual from None
 
@@ -178,9 +177,11 @@ def _may_have_bytes(compact: bytes) -> bool:
     return b"$" in compact and _QUOTED_BYTES_MEMBER in compact  # One byte is found much faster.
 
 
-def _may_have_unusual_floats(compact: bytes) -> bool:
-    """Whether msgspec may have written a float outside of `_FLOAT_MIN` and `_FLOAT_MAX`."""
-    return b"0.0000" in compact or _EXPONENT.search(compact) is not None
+def _usual_float(text: str) -> float:
+    number = float(text)
+    if _FLOAT_MIN <= abs(number) < _FLOAT_MAX or not number:
+        return number
+    raise Unusual
 
 
 def _may_have_duplicates(body: bytes, compact: bytes) -> bool:
@@ -209,7 +210,9 @@ def _shallow_values() -> Any:
     return outer
 
 
-_decode_json = msgspec.json.Decoder().decode
+# Without a hook, msgspec takes a second for a megabyte of floats such as 1.5e308.
+_decode_json = msgspec.json.Decoder(float_hook=_usual_float).decode
+_decode_stored_json = msgspec.json.Decoder(float_hook=float).decode
 _encode_json = msgspec.json.Encoder().encode
 _pack = msgspec.msgpack.Encoder().encode
 _unpack_shallow = msgspec.msgpack.Decoder(_shallow_values()).decode
