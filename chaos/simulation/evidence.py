@@ -19,7 +19,7 @@ from quorate.chaos.simulation.clients.programs import DELIVERY
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.invariants.workflows import Change
-from quorate.cluster.state_machine.commands import Command, Refusal, Refused
+from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
@@ -86,8 +86,6 @@ def evidence_of(
 def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
     """Yield one history row for each task in a request, if the checkers cover such requests."""
     asked, value = attempt.asked, attempt.value
-    if isinstance(value, Refused) and value.refusal is Refusal.CLUSTER_FULL:
-        return  # It had no effect, and the checkers would take a refused probe for an outage.
     type_ = Type.FAIL if isinstance(value, Refused) else _TYPES.get(attempt.outcome, Type.INFO)
     is_ok = type_ is Type.OK
 

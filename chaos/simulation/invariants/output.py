@@ -17,6 +17,7 @@ from quorate.chaos.checkers.accounting import FINAL
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.queues import Answered
+from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.output.commands import LOGS_BYTES_MAX, Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput, Logs, OutputPage
@@ -58,8 +59,10 @@ class _Copy:
         self._tasks: dict[str | None, _Task] = defaultdict(_Task)
         self._received: dict[tuple[str, int], int] = defaultdict(int)  # By op and lease token.
         self._refused: set[int] = set()  # The leases of which a batch was refused.
+        self._has_quota = False  # If so, values may be dropped early.
 
     def command(self, command: object, reply: Any) -> Iterator[Finding]:
+        self._has_quota |= isinstance(command, SetDiskQuota)
         if isinstance(command, Emit | KeepLogs):
             if isinstance(reply, Appended):
                 yield from self._append(command, reply)
@@ -83,10 +86,15 @@ class _Copy:
             yield "each value is stored once", f"{what} added {reply.added}, not {len(new)}"
         self._received[batch] = max(received, command.offset + len(command.values))
         has_gap = command.offset > received
+        dropped = reply.dropped if self._has_quota else 0
         if isinstance(command, Emit):
+            gone = task.output.count(None) + dropped
             task.output = [*([None] * command.offset if has_gap else task.output), *new]
+            task.output[:gone] = [None] * gone
             return
-        task.logs = [*(() if has_gap else task.logs), *new]
+        if has_gap:  # The reply counts the lines before the gap, and those in it.
+            dropped = max(0, dropped - len(task.logs) - (command.offset - received))
+        task.logs = [*(() if has_gap else task.logs), *new][dropped:]
         while size_of(task.logs) > LOGS_BYTES_MAX:
             del task.logs[0]
 
