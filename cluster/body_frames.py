@@ -20,6 +20,7 @@ FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.
 # msgpack never uses the byte 0xC1, so no section begins with it.
 _LIVE = b"\xc1L"
 _BODIES = b"\xc1B"
+PREFIX_BYTES = 2
 
 
 def is_live_list(frame: bytes) -> bool:

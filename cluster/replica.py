@@ -46,7 +46,6 @@ from quorate.cluster.snapshots.recovery import Recovered, recover
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.auth import Security
@@ -91,7 +90,7 @@ class Replica:
         self._view = View(
             settings, driver=driver, machine=machine, clock=self._clock, timing=timing
         )
-        self._snapshots = self._open_snapshots(host)
+        self._snapshots = self._open_snapshots(host, recovered)
         self._upgrade = _open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
         self._read_index = ReadIndex(driver)
@@ -108,7 +107,8 @@ class Replica:
             dispatch=self._dispatch_soon,
         )
         self._maintenance = self._open_maintenance()
-        self.reads = BodyReads(machine, _load_nothing)
+        self.bodies = self._snapshots.bodies
+        self.reads = BodyReads(machine, self.bodies.load)
         self._planners = self._open_planners()
         self._proposals = Proposals(
             driver,
@@ -522,13 +522,12 @@ class Replica:
         self._sequencer.peer_disconnected(peer)
         self._membership_changes.peer_disconnected(peer)
 
-    def _open_snapshots(self, host: Host) -> Snapshots:
+    def _open_snapshots(self, host: Host, recovered: Recovered) -> Snapshots:
         return Snapshots(
             settings=self.settings,
             host=host,
-            storage=self._storage,
+            recovered=recovered,
             driver=self._driver,
-            machine=self.machine,
             log_thread=self._log_thread,
             on_installed=self._snapshot_installed,
         )
@@ -589,10 +588,6 @@ def _open_sequencer(
         memory_bytes_max=settings.memory_bytes_max,
         dispatch=dispatch,
     )
-
-
-async def _load_nothing(_bodies: object, **_limits: float) -> dict[Stored, bytes]:
-    return {}
 
 
 def _open_backlog(settings: ReplicaSettings) -> Backlog:

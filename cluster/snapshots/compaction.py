@@ -16,23 +16,28 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from quorate.cluster import codec
+from quorate.cluster.bodies.collector import Collector
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged, StorageError, WireError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.storage import Storage
 from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.copies import SnapshotCopy
+from quorate.cluster.snapshots.eraser import Eraser
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.fork import Pace
 from quorate.cluster.snapshots.lost_entries import LostEntries
 from quorate.cluster.snapshots.receiver import SnapshotReceiver
+from quorate.cluster.snapshots.recovery import Recovered
 from quorate.cluster.snapshots.scrubber import Scrubber
 from quorate.cluster.snapshots.sender import SnapshotSender
 from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.payloads import STORED_FROM
 
 logger = logging.getLogger(__name__)
 
@@ -42,6 +47,7 @@ LOG_GROWTH = 0.5
 # The number of entries between two snapshots also scales with the snapshot size. The log must grow
 # by at least one entry for this many bytes of the last snapshot.
 BYTES_AN_ENTRY = 1_000
+DELETED_PACKS = 8  # A snapshot is also due once it would free this many packs.
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
 # has grown by this multiple of the snapshot threshold.
 OVERDUE_GROWTH = 2
@@ -49,6 +55,8 @@ OVERDUE_GROWTH = 2
 # snapshot or of the snapshot threshold, whichever is larger. That is enough if the link is faster
 # than the log grows; on a slower link, no amount would be.
 CATCH_UP_GROWTH = 4
+# It also keeps this share of the size of the packs, for which the disk quota leaves room.
+CATCH_UP_PACKS = 0.5
 
 
 class Snapshots:
@@ -59,19 +67,18 @@ class Snapshots:
         *,
         settings: ReplicaSettings,
         host: Host,
-        storage: Storage,
+        recovered: Recovered,
         driver: Driver,
-        machine: StateMachine,
         log_thread: Executor,
         on_installed: Callable[[SnapshotPoint], None],
     ) -> None:
         self._settings = settings
         self._host = host
-        self._storage = storage
+        self._storage = storage = recovered.storage
         self._driver = driver
         self._engine = driver.engine
         self._log = driver.engine.log
-        self._machine = machine
+        self._machine = machine = recovered.machine
         self._log_thread = log_thread
         # Snapshots get their own I/O thread, so that they never block the log's thread.
         self._thread = host.open_log_thread()
@@ -79,8 +86,10 @@ class Snapshots:
         self._loop = asyncio.get_running_loop()
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
+        self._stored_then = machine.state.disk.bytes_used  # When the last snapshot began.
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
+        self._is_stopped = False
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -89,12 +98,37 @@ class Snapshots:
         self._error: StorageError | None = None  # Why the last snapshot could not be taken.
         self._damaged: str | None = None  # The name of a snapshot that could not be read.
         self._has_leftovers = False  # Whether a snapshot was kept for a reader that has finished.
-        self._lost = LostEntries(host=host, storage=storage, engine=self._engine, machine=machine)
+        self.bodies = BodyStore(
+            recovered.bodies,
+            recovered.packs,
+            pack_bytes=settings.pack_bytes,
+            host=host,
+            driver=driver,
+            log_thread=log_thread,
+            run=self.run,
+        )
+        self._lost = LostEntries(
+            host=host, bodies=self.bodies, engine=self._engine, machine=machine
+        )
         self.scrubber = Scrubber(self, driver, storage, self._thread, settings.scrub_seconds)
+        self.collector = Collector(
+            self.bodies,
+            read_lists=self._live_lists,
+            take_snapshot=lambda: self._name_since(self._engine.applied_index),
+            on_damage=self.scrubber.found,
+            run=self.run,
+        )
+        self._eraser = Eraser(
+            self._engine,
+            seconds=settings.erase_seconds,
+            new_segment=self.scrubber.new_segment,
+            run=self.run,
+        )
         self._sender = SnapshotSender(driver=driver, kept=self.kept, run=self.run)
         self._receiver = SnapshotReceiver(
             driver=driver,
             storage=storage,
+            bodies=self.bodies,
             thread=self._thread,
             prepare=self._lost.before_installing,
             install=self._install,
@@ -103,17 +137,21 @@ class Snapshots:
 
     async def stop(self) -> None:
         """Cancel all transfers and a snapshot in progress."""
+        self._is_stopped = True
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._thread.shutdown()
+        self.bodies.close()
 
     # Taking snapshots.
 
     def consider(self) -> None:
         """Start a snapshot if the log has grown enough and no other node is writing one."""
         self.scrubber.look()
+        if self._machine.version >= STORED_FROM:
+            self._eraser.look()
         if self._has_leftovers:
             self._has_leftovers = False
             self.run(self._drop_older())
@@ -126,7 +164,7 @@ class Snapshots:
                 self._pace.hurry()
         elif growth > OVERDUE_GROWTH:
             self.take()
-        elif growth > 1:
+        elif growth > 1 or self._eraser.wants_snapshot:
             self._turns.report(WAITING)
             if self._turns.has_turn:
                 self._start()
@@ -145,12 +183,14 @@ class Snapshots:
         """Log growth since the last snapshot began, as a fraction of the snapshot threshold.
 
         Above 1, the next snapshot is due. The byte threshold limits disk use, and the entry
-        threshold limits restart time.
+        threshold limits restart time. Deleted bodies count too, because only a snapshot frees them.
         """
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
+        deleted = self._stored_then - self._machine.state.disk.bytes_used
         return max(
+            deleted / max(settings.snapshot_bytes, size, DELETED_PACKS * settings.pack_bytes),
             grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
             entries / max(settings.snapshot_entries, size // BYTES_AN_ENTRY, 1),
         )
@@ -159,6 +199,7 @@ class Snapshots:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
+        self._stored_then = self._machine.state.disk.bytes_used
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
         self._pace = Pace()
@@ -167,6 +208,8 @@ class Snapshots:
 
     async def _take(self) -> None:
         index = self._engine.applied_index
+        erases, self._eraser.wants_snapshot = self._eraser.wants_snapshot, False
+        erased_index = self._eraser.keep_from
         term = self._log.term_at(index)
         assert term is not None, "the last applied entry must be in the log"
         name = file.name_of(index, term)
@@ -185,6 +228,25 @@ class Snapshots:
             logger.info("snapshot at %d took %.2f s", index, self._loop.time() - started)
         reach("snapshot.taken")
         await self._cut(self._first_to_keep(index))
+        if erases:
+            self._eraser.erased_index = min(erased_index, self._log.first_index)
+            self.collect(erases=True)
+
+    def collect(self, *, erases: bool = False) -> None:
+        """Begin to delete dead bodies and to fetch missing ones, if the state ever had any."""
+        if self._machine.newest_body:
+            self.collector.start(erases=erases)
+
+    async def _live_lists(self) -> list[LiveList]:
+        def read() -> list[LiveList]:
+            names = file.names(self._storage)
+            return [LiveList.of(file.read_contents(self._storage, name)) for name in names]
+
+        try:
+            # Snapshots are deleted on this thread too, so none goes while it is read.
+            return await self._loop.run_in_executor(self._thread, read)
+        except StorageDamaged:
+            raise StorageDamaged("a snapshot is damaged") from None
 
     @asynccontextmanager
     async def kept(self, index: int) -> AsyncIterator[SnapshotCopy]:
@@ -198,7 +260,7 @@ class Snapshots:
         name = await self._name_since(index)
         self._kept[name] += 1
         try:
-            yield SnapshotCopy(self._storage, name, self._thread)
+            yield SnapshotCopy(self.bodies, name, self._thread)
         except StorageDamaged as error:
             if name != self._damaged and name in file.names(self._storage)[-1:]:
                 self._damaged = name
@@ -248,9 +310,11 @@ class Snapshots:
         tail = self._log.tail_of(
             index, bytes_max=settings.tail_bytes, entries_max=settings.tail_entries
         )
+        tail = max(tail, min(index, self._eraser.keep_from))
         needed = self._engine.start_for_followers(tail, oldest=self._log.first_index)
         if needed == tail:
             return tail
+        size += round(self.bodies.packs.size_bytes * CATCH_UP_PACKS / CATCH_UP_GROWTH)
         oldest = self._log.tail_of(
             tail,
             bytes_max=CATCH_UP_GROWTH * max(settings.snapshot_bytes, size),
@@ -266,11 +330,12 @@ class Snapshots:
         await self._drop_older()
 
     async def _drop_older(self) -> None:
-        """Delete all snapshots except the newest and those that are being read."""
+        """Delete all snapshots except the newest and those that are being read, then bodies."""
         for name in file.names(self._storage)[:-1]:
             if name not in self._kept:
                 reach("snapshot.before_older_removed")
                 await self._loop.run_in_executor(self._thread, self._storage.remove, name)
+        self.collect()
 
     # Other nodes.
 
@@ -287,6 +352,7 @@ class Snapshots:
         """Cancel transfers to and from *peer*, and stop waiting for it to write a snapshot."""
         self._turns.peer_disconnected(peer)
         self._sender.peer_disconnected(peer)
+        self.bodies.peers.peer_disconnected(peer)
         self._receiver.peer_disconnected(peer)
 
     def leader_changed(self) -> None:
@@ -295,7 +361,7 @@ class Snapshots:
         self._receiver.leader_changed()
 
     def message(self, peer: str, content: Any) -> None:
-        """Process a message about a snapshot transfer, or about which node may snapshot next.
+        """Process a message about a transfer, about bodies, or about which node may snapshot next.
 
         Raises:
             WireError: it is invalid.
@@ -305,6 +371,8 @@ class Snapshots:
                 self._receiver.message(peer, content)
             case ["got" | "stop", *_]:
                 self._sender.message(peer, content)
+            case ["fetch" | "fetched", *_]:
+                self.bodies.peers.message(peer, content)
             case ["stage" | "turn", *_]:
                 self._turns.message(peer, content)
             case _:
@@ -321,6 +389,7 @@ class Snapshots:
             reach("snapshot.machine_replaced")
             self._engine.installed(*place)
             self._taken_at_index = place.log_index
+            self._stored_then = self._machine.state.disk.bytes_used
             reach("snapshot.installed")
             self._on_installed(place)
             logger.info("installed a snapshot at %d", place.log_index)
@@ -335,6 +404,8 @@ class Snapshots:
         task = self._loop.create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._ended)
+        if self._is_stopped:
+            task.cancel()
         return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:

@@ -16,24 +16,58 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from quorate.cluster import body_frames
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.pack import batches
+from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore
 from quorate.cluster.errors import StorageDamaged, StorageError
-from quorate.cluster.raft.storage import Draft, Storage, open_draft
-from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, index_of
+from quorate.cluster.raft.storage import Draft, open_draft
+from quorate.cluster.snapshots.file import (
+    END,
+    MAGIC,
+    READ_BYTES,
+    FrameDamaged,
+    FrameReader,
+    frame,
+    index_of,
+)
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 
 
 class SnapshotCopy:
-    """A consistent copy of the state: the bytes of one snapshot file."""
+    """A consistent copy of the state: one snapshot file, and the bodies that it lists."""
 
-    def __init__(self, storage: Storage, name: str, thread: Executor) -> None:
-        self._storage = storage
+    def __init__(self, bodies: BodyStore, name: str, thread: Executor) -> None:
+        self._bodies = bodies
+        self._storage = bodies.packs.storage
         self._thread = thread
         self.name = name
         self.log_index = index_of(name)  # The last entry that it contains.
-        self.size_bytes = storage.size(name)
 
     async def parts(self) -> AsyncIterator[bytes]:
+        """Yield the bytes of a backup. It lacks only bodies that all members are known to lack.
+
+        Raises:
+            StorageError: a file is damaged, and no peer could help. The bytes that were already
+                yielded must be discarded.
+        """
+        live, start = LiveList(), MAGIC
+        async for content in self.contents():
+            live.feed(content)
+            yield start + frame(content)
+            start = b""
+        wanted = (stored for stored in live.references if stored not in live.carried)
+        for batch in batches(wanted, READ_BYTES):
+            found = await self._bodies.load(batch, timeout_seconds=FETCH_SECONDS)
+            for stored in batch:
+                if stored not in found and stored not in self._bodies.lost:
+                    raise StorageError(f"body {stored.number} cannot be read from any node")
+            for content in body_frames.pack_bodies(found.items()):
+                yield frame(content)
+        yield END
+
+    async def file_parts(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes in order.
 
         Raises:
@@ -49,7 +83,7 @@ class SnapshotCopy:
         """Yield the content of each frame.
 
         Raises:
-            StorageDamaged: as in `parts`.
+            StorageDamaged: as in `file_parts`.
         """
         reader, offset = FrameReader(), 0
         while not reader.is_whole:

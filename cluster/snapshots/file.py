@@ -24,6 +24,7 @@ MAGIC = b"QSN1"
 _FRAME = struct.Struct("<II")  # The length of the content in bytes, and its CRC.
 # The end frame. It is not all zeros, so that an unwritten part of a file cannot be mistaken for it.
 END = _FRAME.pack(0, 0x514E4453)
+FRAME_HEADER_BYTES = _FRAME.size
 READ_BYTES = 1024 * 1024
 _CONTENT_BYTES_MAX = 64 * 1024 * 1024  # The maximum size of a message between nodes.
 _SUFFIX = ".snapshot"

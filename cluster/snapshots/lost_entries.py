@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quorate.cluster import codec
+from quorate.cluster.bodies.offline import DirectoryBodies
+from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.host import Host
 from quorate.cluster.raft.disk_records import Held
 from quorate.cluster.raft.engine import Engine
@@ -53,10 +55,11 @@ class LostEntries:
     """Saves the state that all entries of this node's log lead to."""
 
     def __init__(
-        self, *, host: Host, storage: Storage, engine: Engine, machine: StateMachine
+        self, *, host: Host, bodies: BodyStore, engine: Engine, machine: StateMachine
     ) -> None:
         self._host = host
-        self._storage = storage
+        self._bodies = bodies
+        self._storage = bodies.packs.storage
         self._engine = engine
         self._machine = machine
         self._lock = asyncio.Lock()
@@ -83,7 +86,7 @@ class LostEntries:
         Raises:
             StorageError: it cannot be saved.
         """
-        async with self._lock:
+        async with self._lock, self._bodies.deleting:
             known = self._engine.memory.committed
             if not known.log_index:
                 return  # It was saved meanwhile.
@@ -99,7 +102,7 @@ class LostEntries:
         )  # fmt: skip
 
     def _frames(self) -> Iterator[bytes]:
-        loader = codec.StateMachineLoader()
+        loader = codec.StateMachineLoader(DirectoryBodies(self._storage, skips_damage=True))
         for section in codec.dump_state_machine(self._machine):
             loader.feed(section)
         machine, log = loader.finish(), self._engine.log

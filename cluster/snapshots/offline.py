@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quorate.cluster import codec
+from quorate.cluster.bodies.offline import DirectoryBodies
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.log import REGULAR
@@ -70,12 +71,12 @@ def apply(machine: StateMachine, entries: Iterable[Entry]) -> None:
 
 
 def _snapshot(files: Files) -> Backup:
-    names = file.names(files)
+    names, bodies = file.names(files), DirectoryBodies(files)
     if not names:
-        return Backup(StateMachine(), SnapshotPoint(0, 0, unformed({})))
+        return Backup(StateMachine(bodies=bodies), SnapshotPoint(0, 0, unformed({})))
     contents = file.read_contents(files, names[-1])
     place = file.parse_place(next(contents), source=files.path(names[-1]))
-    loader = codec.StateMachineLoader()
+    loader = codec.StateMachineLoader(bodies)
     for section in contents:
         loader.feed(section)
     machine = loader.finish()

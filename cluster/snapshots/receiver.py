@@ -1,6 +1,7 @@
 """Receives a snapshot: writes it to disk and loads it into a second state machine.
 
-When both are complete, the node switches to the new state in one step.
+It then fetches the bodies that it lacks. When all are durable, the node switches
+to the new state in one step.
 """
 
 from __future__ import annotations
@@ -12,14 +13,17 @@ from concurrent.futures import Executor
 from typing import Any
 
 from quorate.cluster import codec
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.crash_points import reach
-from quorate.cluster.errors import QuorateError, WireError
+from quorate.cluster.errors import QuorateError, StorageError, WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.raft.storage import Draft, Storage
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.transport.wire import Channel
 
 logger = logging.getLogger(__name__)
@@ -35,6 +39,7 @@ class SnapshotReceiver:
         *,
         driver: Driver,
         storage: Storage,
+        bodies: BodyStore,
         thread: Executor,
         prepare: Callable[[StateMachine], Awaitable[None]],
         install: Callable[[StateMachine, SnapshotPoint], Awaitable[None]],
@@ -43,6 +48,8 @@ class SnapshotReceiver:
         self._driver = driver
         self._engine = driver.engine
         self._storage = storage
+        self._bodies = bodies
+        self._missed: set[Stored] = set()  # The bodies for lack of which the last transfer failed.
         self._thread = thread
         self._prepare = prepare  # Called when the snapshot is complete, before it is stored.
         self._install = install  # Called when the snapshot is complete and durable.
@@ -126,7 +133,7 @@ class SnapshotReceiver:
 
     async def _take_in(self, transfer: _Transfer) -> tuple[StateMachine, SnapshotPoint]:
         """Write and load frames until the snapshot is complete."""
-        loader = codec.StateMachineLoader()
+        loader, live = codec.StateMachineLoader(self._bodies.memory), LiveList()
         place: SnapshotPoint | None = None
         await self._loop.run_in_executor(self._thread, transfer.open_draft, self._storage)
         draft = transfer.draft
@@ -137,6 +144,7 @@ class SnapshotReceiver:
                 place = file.parse_place(content, source=f"from {transfer.peer}")
             else:
                 loader.feed(content)
+            live.feed(content)
             await self._write(draft.add, file.frame(content))
             reach("snapshot.frame_received")
             transfer.written += 1
@@ -147,10 +155,27 @@ class SnapshotReceiver:
             raise WireError("the snapshot transfer ended before its first frame")
         machine = loader.finish()
         await self._prepare(machine)
-        reach("snapshot.before_received_committed")
-        await self._write(draft.add, file.END)
-        await self._write(draft.commit, file.name_of(place.log_index, place.term))
+        async with self._bodies.deleting:
+            await self._fetch_bodies(live, transfer.peer)
+            reach("snapshot.before_received_committed")
+            await self._write(draft.add, file.END)
+            await self._write(draft.commit, file.name_of(place.log_index, place.term))
         return machine, place
+
+    async def _fetch_bodies(self, live: LiveList, sender: str) -> None:
+        """Store the snapshot's bodies. What was fetched stays, even if the transfer fails.
+
+        A sender that lacks a body repairs its packs, and takes a new snapshot. If it lacks the
+        same body again, this node goes on without it, so that one task cannot block the cluster.
+        """
+        if not live.references:
+            return
+        short = await self._bodies.complete(live, first=sender)
+        if sender in short.silent:
+            raise StorageError("it does not answer requests for bodies")
+        missed, self._missed = self._missed, short.bodies
+        if not short.bodies <= missed:
+            raise StorageError(f"it lacks {len(short.bodies)} bodies")
 
     async def _write(self, write: Callable[[Any], None], content: bytes | str) -> None:
         await self._loop.run_in_executor(self._thread, write, content)

@@ -10,6 +10,8 @@ import asyncio
 from typing import NamedTuple
 
 from quorate.cluster import codec
+from quorate.cluster.bodies.memory import RecentBodies
+from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.disk_records import Memory, recall
@@ -35,6 +37,8 @@ class Recovered(NamedTuple):
     machine: StateMachine
     log: Log
     start: Start
+    bodies: RecentBodies
+    packs: Packs
 
 
 async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
@@ -52,7 +56,8 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
     storage = host.open_storage(settings.data)
     try:
         identity = claim(storage, node_id=settings.node_id, incarnation=host.token())
-        machine, place = await _restore(storage)
+        bodies, packs = RecentBodies(cache_bytes=settings.body_cache_bytes), Packs(storage)
+        machine, place = await _restore(storage, bodies)
         check_version(machine, newest=settings.newest_version)
         log = Log.recover(storage, segment_bytes=settings.segment_bytes)
         start = Start(configuration=unformed(settings.members))
@@ -69,10 +74,12 @@ async def recover(settings: ReplicaSettings, host: Host) -> Recovered:
     except BaseException:
         storage.close()
         raise
-    return Recovered(storage, memory, machine, log, start)
+    return Recovered(storage, memory, machine, log, start, bodies, packs)
 
 
-async def _restore(storage: Storage) -> tuple[StateMachine, SnapshotPoint | None]:
+async def _restore(
+    storage: Storage, bodies: RecentBodies
+) -> tuple[StateMachine, SnapshotPoint | None]:
     """Load the newest snapshot, or return an empty state machine if there is none.
 
     Raises:
@@ -81,11 +88,11 @@ async def _restore(storage: Storage) -> tuple[StateMachine, SnapshotPoint | None
     """
     names = file.names(storage)
     if not names:
-        return StateMachine(), None
+        return StateMachine(bodies=bodies), None
     loop = asyncio.get_running_loop()
     contents = file.read_contents(storage, names[-1])
     place = file.parse_place(next(contents), source=storage.path(names[-1]))
-    loader = codec.StateMachineLoader()
+    loader = codec.StateMachineLoader(bodies)
     since = loop.time()
     for section in contents:
         loader.feed(section)

@@ -13,16 +13,20 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from quorate.cluster import codec
+from quorate.cluster import body_frames, codec
+from quorate.cluster.bodies.offline import BackupBodies
+from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import identity
 from quorate.cluster.raft.log import Log
 from quorate.cluster.raft.membership import Configuration, Stage
 from quorate.cluster.raft.storage import Directory, Storage
+from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, SnapshotPoint
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 
 # A directory with only these entries counts as empty. These entries can exist on a new disk, or in
@@ -48,9 +52,10 @@ def read_backup(source: Path | BinaryIO) -> Backup:
     """
     name = str(source if isinstance(source, Path) else getattr(source, "name", "the stream"))
     try:
-        contents = _contents(source)
+        bodies = BackupBodies(source if isinstance(source, Path) and source.is_file() else None)
+        contents = _without_bodies(_contents(source), bodies)
         place = file.parse_place(next(contents), source=name)
-        loader = codec.StateMachineLoader()
+        loader = codec.StateMachineLoader(bodies)
         for section in contents:
             loader.feed(section)
         machine = loader.finish()
@@ -65,6 +70,17 @@ def read_backup(source: Path | BinaryIO) -> Backup:
             "Upgrade Quorate first"
         )
     return Backup(machine, place)
+
+
+def _without_bodies(contents: Iterator[bytes], bodies: BackupBodies) -> Iterator[bytes]:
+    offset = len(file.MAGIC)
+    for content in contents:
+        offset += file.FRAME_HEADER_BYTES
+        if body_frames.is_bodies(content):
+            bodies.note(content, offset)
+        else:
+            yield content
+        offset += len(content)
 
 
 def _contents(source: Path | BinaryIO) -> Iterator[bytes]:
@@ -126,7 +142,8 @@ def _write(storage: Storage, machine: StateMachine, place: SnapshotPoint) -> Non
     """
     draft = storage.open_draft()
     try:
-        for part in file.frames(file.contents(place, codec.dump_state_machine(machine))):
+        sections = _moved_to_packs(codec.dump_state_machine(machine), Packs(storage))
+        for part in file.frames(file.contents(place, sections)):
             draft.add(part)
         draft.commit(file.name_of(place.log_index, place.term))
     finally:
@@ -139,3 +156,19 @@ def _write(storage: Storage, machine: StateMachine, place: SnapshotPoint) -> Non
     finally:
         log.close()
     identity.leave_unclaimed(storage)
+
+
+def _moved_to_packs(frames: Iterator[bytes], packs: Packs) -> Iterator[bytes]:
+    """Write the bodies in *frames* to packs, and yield the other frames."""
+    bodies: dict[Stored, bytes] = {}
+    size = 0
+    for frame in frames:
+        if not body_frames.is_bodies(frame):
+            yield frame
+            continue
+        bodies.update(body_frames.unpack_bodies(frame))
+        size += len(frame)
+        if size >= PACK_BYTES:
+            packs.write(bodies)
+            bodies, size = {}, 0
+    packs.write(bodies)

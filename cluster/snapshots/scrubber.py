@@ -1,6 +1,6 @@
 """Finds and repairs damaged files while the node runs, so that its disk is whole when it is needed.
 
-The state in memory does not depend on the files, so a repair needs no other node. A damaged
+Only a damaged pack needs another node (`bodies/collector.py`). The state is in memory. So a damaged
 snapshot is replaced by a new one. A damaged log segment is deleted, after a new snapshot and a new
 segment have replaced everything in it. Until a repair is complete, the node would refuse to start.
 """
@@ -12,8 +12,10 @@ import logging
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Any, Protocol
 
+from quorate.cluster.bodies.store import BodyStore
 from quorate.cluster.errors import StorageError
 from quorate.cluster.raft import disk_records, identity
 from quorate.cluster.raft.driver import Driver
@@ -25,11 +27,15 @@ from quorate.cluster.snapshots.copies import SnapshotCopy
 logger = logging.getLogger(__name__)
 
 BYTES_PER_SECOND = 20 * 1024 * 1024  # How fast files are read, so that the log's syncs stay fast.
+PACK_BYTES_MAX = 1 << 30  # How much of the packs one round reads. The next round continues.
 
 
 class Owner(Protocol):
     """The node's snapshots: see `compaction.Snapshots`."""
 
+    bodies: BodyStore
+
+    def collect(self) -> None: ...
     def kept(self, index: int) -> AbstractAsyncContextManager[SnapshotCopy]: ...
 
     async def cut_before(self, index: int) -> None: ...
@@ -53,6 +59,7 @@ class Scrubber:
         self._loop = asyncio.get_running_loop()
         self._next_at = self._loop.time() + seconds
         self._task: asyncio.Task[None] | None = None
+        self._last_pack = ""
         self.damage_found = 0  # How many damaged files were found since the node started.
 
     def look(self) -> None:
@@ -68,10 +75,11 @@ class Scrubber:
     def found(self, what: object) -> None:
         """Count and log that a file is damaged."""
         self.damage_found += 1
-        logger.warning("%s. The node repairs this from its memory; check the disk", what)
+        logger.warning("%s. The node repairs this; check the disk", what)
 
     async def _scrub(self) -> None:
-        for step in (self._check_small_files, self._check_log, self._check_snapshot):
+        steps = self._check_small_files, self._check_log, self._check_snapshot, self._check_packs
+        for step in steps:
             try:
                 await step()
             except (StorageError, OSError) as error:
@@ -120,6 +128,11 @@ class Scrubber:
 
     async def _replace_log(self) -> None:
         """Replace all segments by a new one and a snapshot."""
+        await self._owner.cut_before(await self.new_segment())
+        logger.info("the log is repaired")
+
+    async def new_segment(self) -> int:
+        """Begin a segment, and return the entry from which the log needs no earlier segment."""
         index = self._engine.applied_index
         segment = self._log.restate(index)
         self._driver.wake()
@@ -129,8 +142,17 @@ class Scrubber:
             self._driver.after_tick(moved.set)
             await moved.wait()
         self._log.supersede(segment, index)
-        await self._owner.cut_before(index)
-        logger.info("the log is repaired")
+        return index
+
+    async def _check_packs(self) -> None:
+        packs, size = self._owner.bodies.packs, 0
+        for pack in sorted(packs.all, key=lambda pack: pack.name <= self._last_pack):
+            if size >= PACK_BYTES_MAX:
+                break
+            await self._on_thread(partial(packs.check, pack))
+            await asyncio.sleep(pack.size / BYTES_PER_SECOND)
+            self._last_pack, size = pack.name, size + pack.size
+        self._owner.collect()
 
     async def _check_snapshot(self) -> None:
         """Read the newest snapshot. If it is damaged or missing, `kept` takes another one."""
@@ -144,7 +166,7 @@ class Scrubber:
     async def _read_snapshot(self) -> None:
         async with self._owner.kept(self._log.first_index) as copy:
             await self._on_thread(lambda: self._storage.drop_cached(copy.name))
-            async for part in copy.parts():
+            async for part in copy.file_parts():
                 await asyncio.sleep(len(part) / BYTES_PER_SECOND)
 
     async def _on_thread(self, work: Callable[[], Any]) -> Any:

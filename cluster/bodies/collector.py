@@ -1,0 +1,171 @@
+"""Makes a node's packs agree with its snapshots: deletes dead bodies, and fetches missing ones.
+
+No references are counted. A command never contains one, so the state can refer only to bodies that
+its last snapshot lists, and to newer ones. All others are dead, unless an older snapshot that is
+still being read lists them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection, Sequence
+
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.pack import Pack, size_of
+from quorate.cluster.bodies.peers import Run
+from quorate.cluster.bodies.store import BodyStore, Shortfall
+from quorate.cluster.errors import StorageError
+from quorate.cluster.state_machine.payloads import Stored
+
+logger = logging.getLogger(__name__)
+
+DEAD_SHARE_MAX = 1 / 3  # A pack with more dead bytes is rewritten. The disk quota relies on this.
+SMALL_SHARE = 1 / 4  # Neighbours that are smaller than this share of a full pack are merged.
+PAUSE_SECONDS = 0.5  # Between two collections.
+
+
+class Collector:
+    """Runs after each snapshot, and when a body was not where it should be."""
+
+    def __init__(
+        self,
+        store: BodyStore,
+        *,
+        read_lists: Callable[[], Awaitable[list[LiveList]]],
+        take_snapshot: Callable[[], Awaitable[object]],
+        on_damage: Callable[[str], None],
+        run: Run,
+    ) -> None:
+        self._store = store
+        self._packs = store.packs
+        self._read_lists = read_lists  # Those of all snapshots, the oldest first.
+        self._take_snapshot = take_snapshot
+        self._on_damage = on_damage
+        self._run = run
+        self._is_due = self._is_running = False
+        self._erasures_due = 0
+        self._reported: set[Pack] = set()
+        self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
+        store.on_missed = self.start
+
+    def start(self, *, erases: bool = False) -> None:
+        """Collect soon. With *erases*, leave no dead body, even in a pack that is mostly live."""
+        self._is_due = True
+        self._erasures_due += erases
+        if not self._is_running:
+            self._is_running = True
+            self._run(self._work())
+
+    async def _work(self) -> None:
+        while self._is_due:
+            self._is_due = False
+            try:
+                await self._collect_and_repair()
+            except (StorageError, OSError) as error:
+                logger.warning("cannot delete or repair packs: %s", error)
+            await asyncio.sleep(PAUSE_SECONDS)
+        self._is_running = False
+
+    async def _collect_and_repair(self) -> None:
+        if self._report_damage():
+            await self._take_snapshot()  # The damaged bodies may be newer than the last one.
+        short = await self._collect()
+        if not short.bodies <= self.missing:
+            await self._take_snapshot()  # The peers may have deleted them because they are dead.
+            short = await self._collect()
+        if not short.bodies <= self.missing:
+            logger.error(
+                "the data of tasks is missing: %d bodies are damaged on this node, and %s",
+                len(short.bodies),
+                f"{min(short.silent)} does not answer" if short.silent else "no member has them",
+            )
+        self.missing = short.bodies
+        self._store.lost = self._store.lost & short.bodies if short.silent else short.bodies
+
+    def _report_damage(self) -> bool:
+        before, self._reported = self._reported, self._packs.damaged.copy()
+        for pack in sorted(self._reported - before):
+            self._on_damage(f"{self._packs.storage.path(pack.name)} is damaged or missing")
+        return not self._reported <= before
+
+    async def _collect(self) -> Shortfall:
+        erasures = self._erasures_due
+        async with self._store.deleting:
+            lists = await self._read_lists()
+            if not lists:
+                return Shortfall(set(), set())
+            await self._release_dead(lists)
+            await self._delete_dead(lists, dead_share_max=0 if erasures else DEAD_SHARE_MAX)
+        if len(lists) == 1:
+            self._erasures_due -= erasures
+        short = await self._store.complete(lists[-1])
+        async with self._store.deleting:
+            await self._store.on_thread(self._remove_replaced, lists[-1])
+        return short
+
+    async def _release_dead(self, lists: Sequence[LiveList]) -> None:
+        waiting = list(self._store.memory.waiting)
+        needed = set(await self._store.on_thread(_needed, waiting, lists))
+        for stored in waiting:
+            if stored not in needed:
+                self._store.memory.release(stored)
+
+    async def _delete_dead(self, lists: Sequence[LiveList], *, dead_share_max: float) -> None:
+        """Rewrite the packs that need it. Only neighbours are merged, so ranges rarely overlap."""
+        store = self._store
+        group: list[tuple[Pack, list[Stored]]] = []
+        size = 0
+        for pack in self._packs.all:
+            kept = await store.on_thread(self._to_move, pack, lists, dead_share_max)
+            if kept == []:  # This must work on a full disk too.
+                await store.on_thread(self._packs.remove, pack)
+                continue
+            if kept is None or size + size_of(kept) > store.pack_bytes:
+                await self._rewrite(group)
+                group, size = [], 0
+            if kept is not None:
+                group.append((pack, kept))
+                size += size_of(kept)
+        await self._rewrite(group)
+
+    def _to_move(
+        self, pack: Pack, lists: Sequence[LiveList], dead_share_max: float
+    ) -> list[Stored] | None:
+        """The bodies to keep if *pack* should be replaced, and otherwise None."""
+        may_stay = pack.size >= SMALL_SHARE * self._store.pack_bytes
+        may_stay &= pack not in self._packs.damaged
+        if may_stay and pack.holds_exactly(lists[-1].references.between(pack.first, pack.last)):
+            return None
+        bodies = list(self._packs.references(pack) or ())
+        kept = _needed(bodies, lists)
+        is_full = size_of(kept) >= (1 - dead_share_max) * size_of(bodies)
+        return None if not bodies or (may_stay and is_full) else kept
+
+    async def _rewrite(self, group: list[tuple[Pack, list[Stored]]]) -> None:
+        def rewrite() -> None:
+            pack, kept = group[0]
+            is_same = len(group) == 1 and len(kept) == len(self._packs.references(pack) or ())
+            if not is_same or pack in self._packs.damaged:
+                self._packs.rewrite(group)
+
+        try:
+            if group:
+                await self._store.on_thread(rewrite)
+        except OSError as error:
+            logger.warning("cannot rewrite a pack: %s", error)
+            self._erasures_due += bool(self._erasures_due)
+
+    def _remove_replaced(self, live: LiveList) -> None:
+        """Delete each unreadable pack once the live bodies of its range are in other files."""
+        for pack in sorted(self._packs.damaged & self._reported):
+            lacking = self._packs.lacking(live.references.between(pack.first, pack.last))
+            if pack.last <= live.newest_body and live.carried.issuperset(lacking):
+                self._packs.remove(pack)
+
+
+def _needed(bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:
+    numbers = [stored.number for stored in bodies] or [0]
+    first, last = min(numbers), max(numbers)
+    listed = {stored for live in lists for stored in live.references.between(first, last)}
+    return [each for each in bodies if each.number > lists[-1].newest_body or each in listed]

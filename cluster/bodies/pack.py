@@ -1,0 +1,133 @@
+"""The format of a *pack*: a file of bodies that is written once and never changes.
+
+It has a header, a table of references sorted by number, and the contents in the same order. Its
+name has the first and the last number, and the table's digest. So two packs with the same name hold
+the same bodies.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import accumulate, starmap
+from typing import NamedTuple
+
+from quorate.cluster.body_frames import REFERENCE, pack_reference
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.raft.storage import Files
+from quorate.cluster.state_machine.payloads import Stored, digest_of
+
+_MAGIC = b"QPK1"
+_HEADER = struct.Struct(">4sI")  # The magic number, and the size of the table.
+_NAME = re.compile(r"(\d{16})-(\d{16})-[0-9a-f]{32}\.pack")
+_WRITE_BYTES = 1024 * 1024
+
+
+class References:
+    """Sorted references, kept packed because there may be millions."""
+
+    def __init__(self, raw: bytes) -> None:
+        self.raw = raw
+
+    def __len__(self) -> int:
+        return len(self.raw) // REFERENCE.size
+
+    def __getitem__(self, position: int) -> bytes:
+        return self.raw[position * REFERENCE.size : (position + 1) * REFERENCE.size]
+
+    def __iter__(self) -> Iterator[Stored]:
+        return starmap(Stored, REFERENCE.iter_unpack(self.raw))
+
+    def find(self, stored: Stored) -> int | None:
+        """The position of *stored*, if it is listed."""
+        packed = pack_reference(stored)
+        position = bisect_left(self, packed)
+        return position if self[position] == packed else None
+
+    def position_of(self, number: int) -> int:
+        """The position of the first reference with this number or a higher one."""
+        return bisect_left(self, number.to_bytes(8))
+
+    def between(self, first: int, last: int) -> References:
+        """Those with the numbers from *first* to *last*."""
+        start, stop = self.position_of(first), self.position_of(last + 1)
+        return References(self.raw[start * REFERENCE.size : stop * REFERENCE.size])
+
+
+class Pack(NamedTuple):
+    """What the directory says about a pack."""
+
+    name: str
+    first: int
+    last: int
+    size: int
+
+    def holds_exactly(self, references: References) -> bool:
+        """Whether these are the pack's table. This reads no file."""
+        return self.name == _name_of(self.first, self.last, references)
+
+
+class Table:
+    """Where the bodies of one pack are."""
+
+    def __init__(self, files: Files, pack: Pack) -> None:
+        """Read the table. Raises `StorageDamaged` or `OSError`."""
+        header = files.read_at(pack.name, 0, _HEADER.size).ljust(_HEADER.size)
+        magic, size = _HEADER.unpack(header)
+        self.references = References(files.read_at(pack.name, _HEADER.size, min(size, pack.size)))
+        if magic != _MAGIC or not pack.holds_exactly(self.references):
+            raise StorageDamaged(f"the table of {files.path(pack.name)} is damaged")
+        sizes = (each[1] for each in REFERENCE.iter_unpack(self.references.raw))
+        self.offsets = array("Q", accumulate(sizes, initial=_HEADER.size + size))
+
+
+def listed(files: Files) -> Iterator[Pack]:
+    """The packs in a directory."""
+    for name in files.names():
+        if match := _NAME.fullmatch(name):
+            yield Pack(name, int(match[1]), int(match[2]), files.size(name))
+
+
+def encode(bodies: Mapping[Stored, bytes]) -> tuple[Pack, Iterator[bytes]]:
+    """The pack of at least one body, and its bytes in parts."""
+    order = sorted(bodies, key=pack_reference)
+    table = References(b"".join(map(pack_reference, order)))
+    head = _HEADER.pack(_MAGIC, len(table.raw)) + table.raw
+
+    def parts() -> Iterator[bytes]:
+        yield head
+        for batch in batches(order, _WRITE_BYTES):
+            yield b"".join([bodies[stored] for stored in batch])
+
+    first, last = order[0].number, order[-1].number
+    return Pack(_name_of(first, last, table), first, last, len(head) + size_of(order)), parts()
+
+
+def is_intact(stored: Stored, content: bytes) -> bool:
+    """Whether *content* is what *stored* refers to."""
+    return digest_of(content) == stored.digest
+
+
+def size_of(bodies: Iterable[Stored]) -> int:
+    """The bytes of all contents together."""
+    return sum(stored.size for stored in bodies)
+
+
+def batches(bodies: Iterable[Stored], batch_bytes: int) -> Iterator[list[Stored]]:
+    """Split *bodies* into lists, each of which ends as soon as it has *batch_bytes*."""
+    batch, size = [], 0
+    for stored in bodies:
+        batch.append(stored)
+        size += stored.size
+        if size >= batch_bytes:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def _name_of(first: int, last: int, table: References) -> str:
+    return f"{first:016d}-{last:016d}-{digest_of(table.raw).hex()}.pack"

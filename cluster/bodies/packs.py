@@ -1,0 +1,173 @@
+"""All packs of a data directory. The methods block, and may be called from several threads.
+
+A body may be in several packs, and a number may have had another content in a history that was
+lost. So a body is looked up by its whole reference, and checked at every read.
+"""
+
+from __future__ import annotations
+
+import errno
+import threading
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import lru_cache, partial
+
+from quorate.cluster.bodies import pack as format_
+from quorate.cluster.bodies.pack import Pack, References, Table
+from quorate.cluster.crash_points import reach
+from quorate.cluster.errors import StorageDamaged
+from quorate.cluster.raft.storage import Files, Storage
+from quorate.cluster.state_machine.payloads import Stored
+
+TABLES_MAX = 32  # How many tables stay in memory. One has at most about 1 MiB.
+# Other errors, such as a lack of file descriptors, say nothing about the file.
+_DAMAGE = frozenset({errno.ENOENT, errno.EIO, errno.EBADMSG, None})
+
+
+class PackReader:
+    """Finds bodies in packs, and notes which packs are damaged."""
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+        self.all = tuple(format_.listed(files))  # Sorted. It is replaced, and never changed.
+        self.damaged: set[Pack] = set()
+        self._table = lru_cache(TABLES_MAX)(partial(Table, files))
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all packs."""
+        return sum(pack.size for pack in self.all)
+
+    def read(self, bodies: Collection[Stored]) -> dict[Stored, bytes]:
+        """The contents of those *bodies* of which a pack has an intact copy."""
+        found: dict[Stored, bytes] = {}
+        packs = None
+        # Another thread may move a body to a new pack meanwhile.
+        while packs is not self.all and len(found) < len(bodies):
+            packs, numbers = self.all, [stored.number for stored in bodies]
+            first, last = min(numbers), max(numbers)
+            for pack in (each for each in packs if each.first <= last and first <= each.last):
+                for stored in bodies:
+                    if pack.first <= stored.number <= pack.last and stored not in found:
+                        found |= self._read_from(pack, stored)
+        return found
+
+    def references(self, pack: Pack) -> References | None:
+        """The bodies in *pack*; None if its table cannot be read."""
+        with self._noting_damage(pack):
+            return self._table(pack).references
+        return None
+
+    def contents(self, pack: Pack) -> dict[Stored, bytes] | None:
+        """All intact bodies of *pack*; None if it cannot be read."""
+        with self._noting_damage(pack):
+            table, whole = Table(self._files, pack), self._files.read(pack.name)
+            places = zip(table.references, table.offsets, strict=False)
+            read = ((stored, whole[at : at + stored.size]) for stored, at in places)
+            found = dict(each for each in read if format_.is_intact(*each))
+            if len(found) < len(table.references):
+                self.damaged.add(pack)
+            return found
+        return None
+
+    def lacking(self, wanted: References) -> References:
+        """Those of *wanted* that are in no pack, or only in one that is known to be damaged."""
+        held = bytearray(len(wanted))
+        for pack in self.all:
+            start, some = wanted.position_of(pack.first), wanted.between(pack.first, pack.last)
+            if not some or pack in self.damaged:
+                continue
+            if pack.holds_exactly(some):
+                held[start : start + len(some)] = b"\1" * len(some)
+                continue
+            listed = set(self.references(pack) or ())
+            for position, stored in enumerate(some, start):
+                held[position] |= stored in listed
+        if all(held):
+            return References(b"")
+        return References(b"".join([wanted[at] for at, is_held in enumerate(held) if not is_held]))
+
+    def _read_from(self, pack: Pack, stored: Stored) -> dict[Stored, bytes]:
+        with self._noting_damage(pack):
+            table = self._table(pack)
+            position = table.references.find(stored)
+            if position is not None:
+                content = self._files.read_at(pack.name, table.offsets[position], stored.size)
+                if format_.is_intact(stored, content):
+                    return {stored: content}
+                self.damaged.add(pack)
+        return {}
+
+    @contextmanager
+    def _noting_damage(self, pack: Pack) -> Iterator[None]:
+        try:
+            yield
+        except (StorageDamaged, OSError) as error:
+            if getattr(error, "errno", None) in _DAMAGE and pack in self.all:
+                self.damaged.add(pack)
+
+
+class Packs(PackReader):
+    """Also writes and deletes packs. These methods raise `OSError`."""
+
+    def __init__(self, storage: Storage) -> None:
+        super().__init__(storage)
+        self.storage = storage
+        self._lock = threading.RLock()
+
+    def write(self, bodies: Mapping[Stored, bytes]) -> Pack | None:
+        """Store *bodies* durably in one pack, if there are any."""
+        if not bodies:
+            return None
+        pack, parts = format_.encode(bodies)
+        with self._lock:
+            draft = self.storage.open_draft()
+            try:
+                for part in parts:
+                    draft.add(part)
+                reach("bodies.before_pack_committed")
+                draft.commit(pack.name)
+            finally:
+                draft.discard()
+            self._forget(pack.name, instead=(pack,))
+        return pack
+
+    def rewrite(self, old: Sequence[tuple[Pack, Sequence[Stored]]]) -> None:
+        """Replace some packs by one, which keeps the given bodies of each if they are intact.
+
+        A pack that cannot be read stays.
+        """
+        with self._lock:
+            kept: dict[Stored, bytes] = {}
+            replaced = []
+            for pack, bodies in old:
+                contents = self.contents(pack) if bodies else {}
+                if contents is not None:
+                    kept |= {stored: contents[stored] for stored in bodies if stored in contents}
+                    replaced.append(pack)
+            new = self.write(kept)
+            for pack in replaced:
+                if new is None or pack.name != new.name:
+                    self.remove(pack)
+
+    def remove(self, pack: Pack) -> None:
+        """Delete *pack* durably."""
+        with self._lock:
+            reach("bodies.before_pack_removed")
+            self._forget(pack.name)
+            try:
+                self.storage.remove(pack.name)
+            except OSError:
+                self._forget(pack.name, instead=(pack,))
+                raise
+
+    def check(self, pack: Pack) -> None:
+        """Read *pack* from the disk, bypassing the page cache, to notice damage."""
+        with self._noting_damage(pack):
+            self.storage.drop_cached(pack.name)
+            self.contents(pack)
+
+    def _forget(self, name: str, *, instead: tuple[Pack, ...] = ()) -> None:
+        former = {each for each in self.all if each.name == name}
+        self.all = tuple(sorted([*(each for each in self.all if each.name != name), *instead]))
+        self.damaged -= former

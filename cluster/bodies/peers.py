@@ -1,0 +1,122 @@
+"""Fetches bodies from other nodes, and answers their requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any, NamedTuple
+
+from quorate.cluster.bodies import pack
+from quorate.cluster.bodies.pack import References
+from quorate.cluster.body_frames import REFERENCE, pack_reference
+from quorate.cluster.errors import WireError
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.state_machine.payloads import STORED_FROM, Stored
+from quorate.cluster.transport.wire import Channel
+
+# Heartbeats share the connection, so little is requested at a time.
+REQUEST_BYTES = 512 * 1024
+REQUESTS_MAX = 4
+
+Run = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+
+
+class Fetched(NamedTuple):
+    """The bodies that peers have sent, and the peers that were needed but have not answered."""
+
+    bodies: dict[Stored, bytes]
+    silent: list[str]
+
+
+class Peers:
+    """The requests for bodies between this node and the others."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        *,
+        read: Callable[[Sequence[Stored]], Awaitable[dict[Stored, bytes]]],
+        run: Run,
+    ) -> None:
+        self._driver = driver
+        self._read = read  # Reads from this node only.
+        self._run = run
+        self._count = 0
+        self._asked: dict[tuple[str, int], asyncio.Future[Sequence[Any] | None]] = {}
+
+    async def fetch(
+        self, bodies: Sequence[Stored], *, timeout_seconds: float, first: str | None = None
+    ) -> Fetched:
+        """Ask one member after the other. The time limit applies to each round of requests."""
+        engine, fetched = self._driver.engine, Fetched({}, [])
+        members = (member.id for member in engine.configuration.members)
+        for peer in dict.fromkeys([first, engine.leader, *members]):
+            if peer is None or peer == engine.node_id:
+                continue
+            wanted = [stored for stored in bodies if stored not in fetched.bodies]
+            for some in pack.batches(wanted, REQUESTS_MAX * REQUEST_BYTES):
+                found = await self._ask(peer, some, timeout_seconds)
+                if found is None:
+                    fetched.silent.append(peer)
+                    break
+                fetched.bodies.update(found)
+        return fetched
+
+    def message(self, peer: str, content: Any) -> None:
+        """Process a request or an answer.
+
+        Raises:
+            WireError: it is invalid.
+        """
+        match content:
+            case ["fetch", int(number), bytes(raw)] if not len(raw) % REFERENCE.size:
+                bodies = next(pack.batches(References(raw), REQUEST_BYTES), [])
+                self._run(self._answer(peer, number, bodies))
+            case ["fetched", int(number), [*contents]]:
+                if answer := self._asked.pop((peer, number), None):
+                    answer.set_result(contents)
+            case _:
+                raise WireError(f"invalid message about bodies: {content!r:.80}")
+
+    def peer_disconnected(self, peer: str) -> None:
+        """Stop waiting for the answers of *peer*."""
+        for key in [key for key in self._asked if key[0] == peer]:
+            self._asked.pop(key).set_result(None)
+
+    async def _ask(
+        self, peer: str, bodies: list[Stored], timeout_seconds: float
+    ) -> dict[Stored, bytes] | None:
+        connection = self._driver.mesh.connections.get(peer)
+        greeting = connection.greeting if connection else None
+        if greeting is None or greeting.machine_version < STORED_FROM:
+            return None
+        keys = [self._request(peer, some) for some in pack.batches(bodies, REQUEST_BYTES)]
+        answers = [self._asked[key] for key in keys]
+        try:
+            await asyncio.wait(answers, timeout=timeout_seconds)
+        finally:
+            for key in keys:
+                self._asked.pop(key, None)
+        contents = [each for answer in answers if answer.done() for each in answer.result() or ()]
+        if len(contents) != len(bodies):
+            return None
+        return {
+            stored: content
+            for stored, content in zip(bodies, contents, strict=True)
+            if isinstance(content, bytes) and pack.is_intact(stored, content)
+        }
+
+    def _request(self, peer: str, bodies: list[Stored]) -> tuple[str, int]:
+        self._count += 1
+        self._asked[peer, self._count] = asyncio.get_running_loop().create_future()
+        request = ["fetch", self._count, b"".join(map(pack_reference, bodies))]
+        self._driver.tell(peer, request, channel=Channel.SNAPSHOT)
+        return peer, self._count
+
+    async def _answer(self, peer: str, number: int, bodies: list[Stored]) -> None:
+        asker = self._driver.mesh.connections.get(peer)
+        found = await self._read(bodies)
+        # A restarted peer uses the same numbers again.
+        if self._driver.mesh.connections.get(peer) is asker:
+            answer = ["fetched", number, [found.get(stored) for stored in bodies]]
+            self._driver.tell(peer, answer, channel=Channel.SNAPSHOT)

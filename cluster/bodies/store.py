@@ -1,0 +1,155 @@
+"""Moves a node's bodies from its memory to packs, and reads them from packs and from peers.
+
+A body that is in no pack yet is in the log or in the newest snapshot, so no request waits for a
+pack to be written. `collector.py` deletes and repairs packs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor
+from typing import NamedTuple, TypeVar
+
+from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.memory import RecentBodies
+from quorate.cluster.bodies.pack import batches
+from quorate.cluster.bodies.packs import Packs
+from quorate.cluster.bodies.peers import Peers, Run
+from quorate.cluster.errors import StorageError
+from quorate.cluster.host import Host
+from quorate.cluster.raft.driver import Driver
+from quorate.cluster.state_machine.payloads import Stored
+
+logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+BEHIND_BYTES = 64 * 1024 * 1024  # While more than this is unwritten, the log waits for the packs.
+UNWRITTEN_BYTES_MAX = 256 * 1024 * 1024  # With more, a failed write stops the node.
+FETCH_SECONDS = 30.0  # How long a repair, a backup or a transfer waits for each answer of a peer.
+PAUSE_SECONDS = 0.25  # Before silent peers are asked again.
+WRITE_PAUSE_SECONDS = 1.0  # After a failed write.
+
+
+class Shortfall(NamedTuple):
+    """The bodies that could not be got, and the peers that may have them but did not answer."""
+
+    bodies: set[Stored]
+    silent: set[str]
+
+
+class BodyStore:
+    """The bodies of one node."""
+
+    def __init__(
+        self,
+        memory: RecentBodies,
+        packs: Packs,
+        *,
+        pack_bytes: int,
+        host: Host,
+        driver: Driver,
+        log_thread: Executor,
+        run: Run,
+    ) -> None:
+        self.memory = memory
+        self.packs = packs
+        self.pack_bytes = pack_bytes
+        self.peers = Peers(driver, read=self._read, run=run)
+        self.deleting = asyncio.Lock()  # Hold it to keep all packs.
+        self.lost: set[Stored] = set()  # Live bodies that no member had at the last repair.
+        self.on_missed: Callable[[], None] = lambda: None
+        self._run = run
+        self._loop = asyncio.get_running_loop()
+        self._log_thread = log_thread
+        self._reader, self._writer = host.open_log_thread(), host.open_log_thread()
+        self._is_writing = False
+        memory.on_added = self._consider_writing
+
+    def close(self) -> None:
+        """End the threads. All background tasks must have ended."""
+        self._reader.shutdown()
+        self._writer.shutdown()
+
+    async def load(
+        self, bodies: Sequence[Stored], /, *, timeout_seconds: float
+    ) -> dict[Stored, bytes]:
+        """Read *bodies*, and leave out those that no member has or sends within the time limit."""
+        found = await self._read(bodies)
+        until = self._loop.time() + timeout_seconds
+        while missing := [stored for stored in bodies if stored not in found]:
+            # One frozen peer must leave time to ask another.
+            fetched = await self.peers.fetch(missing, timeout_seconds=timeout_seconds / 3)
+            found |= fetched.bodies
+            is_final = len(fetched.bodies) == len(missing) or not fetched.silent
+            if is_final or self._loop.time() + PAUSE_SECONDS >= until:
+                break
+            await asyncio.sleep(PAUSE_SECONDS)
+        for stored, content in found.items():
+            self.memory.cache(stored, content)
+        return found
+
+    async def complete(self, live: LiveList, *, first: str | None = None) -> Shortfall:
+        """Store in packs whatever a snapshot needs and does not carry. Ask the peer *first* first.
+
+        Raises:
+            OSError: a pack cannot be written.
+        """
+        short = Shortfall(set(), set())
+        lacking = await self.on_thread(self.packs.lacking, live.references)
+        for batch in batches((s for s in lacking if s not in live.carried), self.pack_bytes):
+            found = await self._read_here(batch)
+            missing = [stored for stored in batch if stored not in found]
+            fetched = await self.peers.fetch(missing, timeout_seconds=FETCH_SECONDS, first=first)
+            await self.on_thread(self.packs.write, found | fetched.bodies)
+            if len(fetched.bodies) < len(missing):
+                short.bodies.update(stored for stored in missing if stored not in fetched.bodies)
+                short.silent.update(fetched.silent)
+            if first in short.silent:
+                break
+        return short
+
+    async def on_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """Do blocking work for which no request waits."""
+        return await self._loop.run_in_executor(self._writer, work, *arguments)
+
+    async def _read(self, bodies: Sequence[Stored]) -> dict[Stored, bytes]:
+        found = await self._read_here(bodies)
+        if any(stored not in found and stored not in self.lost for stored in bodies):
+            self.on_missed()
+        return found
+
+    async def _read_here(self, bodies: Sequence[Stored]) -> dict[Stored, bytes]:
+        found = {stored: content for stored in bodies if (content := self.memory.get(stored))}
+        if cold := [stored for stored in bodies if stored not in found]:
+            found |= await self._loop.run_in_executor(self._reader, self.packs.read, cold)
+        return found
+
+    def _consider_writing(self) -> None:
+        if self.memory.waiting_bytes >= self.pack_bytes and not self._is_writing:
+            self._is_writing = True
+            self._run(self._write_all())
+
+    async def _write_all(self) -> None:
+        while self.memory.waiting_bytes >= self.pack_bytes:
+            try:
+                await self._write_oldest()
+            except OSError as error:
+                problem = f"cannot write a pack to {self.packs.storage.path('')}: {error}"
+                if self.memory.waiting_bytes > UNWRITTEN_BYTES_MAX:
+                    raise StorageError(problem) from error
+                logger.warning("%s", problem)
+                await asyncio.sleep(WRITE_PAUSE_SECONDS)
+        self._is_writing = False
+
+    async def _write_oldest(self) -> None:
+        waiting = self.memory.waiting
+        bodies = {stored: waiting[stored] for stored in next(batches(waiting, self.pack_bytes))}
+        thread = self._log_thread if self.memory.waiting_bytes > BEHIND_BYTES else self._writer
+        await self._loop.run_in_executor(thread, self.packs.write, bodies)
+        # Until now, a snapshot had to carry them.
+        for stored, content in bodies.items():
+            self.memory.release(stored)
+            self.memory.cache(stored, content)
