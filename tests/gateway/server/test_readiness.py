@@ -14,6 +14,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from quorate.cluster.raft import disk_speed
 from quorate.cluster.replica import Replica
+from quorate.cluster.state_machine.new_task import TypeOptions
+from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.gateway.server import readiness
 from tests.cluster.conftest import Cluster, SlowDisk, a_task
 from tests.gateway.conftest import serve_replica
@@ -185,3 +187,23 @@ async def test_a_leader_whose_disk_is_stuck_is_not_ready(
     assert stuck == {"status": "not ready", "reason": "this node's disk is too slow"}
     assert metrics["quorate_disk_too_slow"] == 1
     assert metrics["quorate_slow_disk_transfers_total"] == 0
+
+
+async def test_a_task_gets_its_types_options_on_a_node_that_has_just_restarted(cluster):
+    for node_id in cluster.addresses:
+        await cluster.start(node_id)
+    await cluster.replicas["node1"].upgrade()
+    await cluster.leader().propose(SetTypeOptions(("pay",), (TypeOptions("pay", queue="money"),)))
+    for node_id in cluster.addresses:
+        await cluster.stop(node_id)
+
+    # Without a majority, the node cannot apply its log, which says what rules the cluster uses.
+    async with served(await cluster.start("node1")) as http:
+        submitting = asyncio.ensure_future(http.post("/tasks", json={"type": "pay", "data": 1}))
+        await page(http, "/readyz")
+        await page(http, "/readyz")
+        for node_id in ("node2", "node3"):
+            await cluster.start(node_id)
+        task = await (await submitting).json()
+
+    assert task["queue"] == "money"
