@@ -57,6 +57,8 @@ def described(url: str) -> dict[str, Any]:
     submission = document["components"]["schemas"]["Submission"]["properties"]
     submission["depends_on"] = {"enum": [[]]}
     del document["components"]["schemas"]["Retry"]["properties"]["from"]
+    # Nor that two lists have the same length.
+    del document["components"]["schemas"]["Emission"]["properties"]["steps"]
     return document
 
 
