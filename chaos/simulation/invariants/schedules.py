@@ -213,9 +213,10 @@ class SchedulePromises:
         definition = followed.definition
         late_ms = self._machine.wall_time_ms + self._machine.calendar_offset_ms - task.run_at_ms
         # If the cluster's date was set back, a due time that had passed may be in the future again.
-        # The task is still submitted, but it waits until its due time.
-        is_waiting = task.status is TaskStatus.SCHEDULED and not followed.is_in_order
-        if late_ms < 0 and not is_waiting:
+        # The task is still submitted, but it waits until its due time, or until it is replaced.
+        is_replaced = task.status is TaskStatus.CANCELLED and not task.deliveries
+        is_waiting = task.status is TaskStatus.SCHEDULED or is_replaced
+        if late_ms < 0 and (followed.is_in_order or not is_waiting):
             yield "no scheduled task runs before it is due", f"{name} ran {-late_ms} ms early"
         is_late = late_ms > ON_TIME_MS + definition.jitter_ms
         # Every simulated schedule has an interval shorter than `ON_TIME_MS`. So if a task is late,
