@@ -131,7 +131,7 @@ class ReadIndex:
             async with asyncio.timeout_at(deadline):
                 return await future
         except TimeoutError:
-            raise NoQuorum("no leader confirmed the read in time") from None
+            raise NoQuorum("no leader with a majority was reached in time") from None
         finally:
             self._waiting.pop(future, None)
 
