@@ -40,6 +40,7 @@ class _Node:
         self.driver = Driver()
         self.defaults = SubmitDefaults()
         self.rules = self.driver.machine.version
+        self.knows_rules = True
 
     async def propose(self, command: Command[Any]) -> Committed[Any]:
         return Committed(self.driver.do(command).replies[0], self.driver.index, 1)
