@@ -468,8 +468,13 @@ class Replica:
 
     def usage(self) -> Usage:
         """Return how much memory and disk space this node uses."""
-        damaged = self._snapshots.scrubber.damage_found
-        return usage(self.machine, self._engine.log, self._storage, damaged_files=damaged)
+        return usage(
+            self.machine,
+            self._engine.log,
+            self._storage,
+            damaged_files=self._snapshots.scrubber.damage_found,
+            missing_bodies=len(self._snapshots.collector.missing),
+        )
 
     def cluster_now_ms(self) -> int:
         """This node's estimate of the current cluster time, used to compute how old a task is."""

@@ -38,6 +38,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has saved tasks that the cluster has lost"
+      - alert: QuorateBodiesMissing
+        expr: quorate_missing_bodies > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks the data of tasks, and cannot fetch it"
       - alert: QuorateDiskDamaged
         expr: increase(quorate_damaged_files_total[1h]) > 0
         labels: {severity: warning}

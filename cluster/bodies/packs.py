@@ -54,12 +54,14 @@ class PackReader:
 
     def references(self, pack: Pack) -> References | None:
         """The bodies in *pack*; None if its table cannot be read."""
+        references = None
         with self._noting_damage(pack):
-            return self._table(pack).references
-        return None
+            references = self._table(pack).references
+        return references
 
     def contents(self, pack: Pack) -> dict[Stored, bytes] | None:
         """All intact bodies of *pack*; None if it cannot be read."""
+        found = None
         with self._noting_damage(pack):
             table, whole = Table(self._files, pack), self._files.read(pack.name)
             places = zip(table.references, table.offsets, strict=False)
@@ -67,8 +69,7 @@ class PackReader:
             found = dict(each for each in read if format_.is_intact(*each))
             if len(found) < len(table.references):
                 self.damaged.add(pack)
-            return found
-        return None
+        return found
 
     def lacking(self, wanted: References) -> References:
         """Those of *wanted* that are in no pack, or only in one that is known to be damaged."""

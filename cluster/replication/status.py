@@ -193,9 +193,12 @@ class Usage(NamedTuple):
     snapshot_bytes: int
     damaged_files: int  # How many the node has found since it started.
     lost_backups: int  # How many files hold tasks that the cluster has lost.
+    missing_bodies: int  # How many the node lacks, and could not fetch.
 
 
-def usage(machine: StateMachine, log: Log, storage: Storage, *, damaged_files: int) -> Usage:
+def usage(
+    machine: StateMachine, log: Log, storage: Storage, *, damaged_files: int, missing_bodies: int
+) -> Usage:
     """Measure the state and the files."""
     most = machine.memory_bytes_max
     disk = machine.state.disk
@@ -216,6 +219,7 @@ def usage(machine: StateMachine, log: Log, storage: Storage, *, damaged_files: i
         snapshot_bytes=_size(storage, file.names(storage)),
         damaged_files=damaged_files,
         lost_backups=len(lost_entries.names(storage)),
+        missing_bodies=missing_bodies,
     )
 
 

@@ -87,6 +87,9 @@ function ofOlderCopies(listed, leader) {
 }
 
 function ofDamage(listed) {
+	const lacking = listed.filter((node) => node.cluster?.missing_bodies);
+	if (lacking.length)
+		return bad(`The data of some tasks is damaged on ${names(lacking)}, and no node has sent it.`);
 	const damaged = listed.filter((node) => node.cluster?.damaged_files);
 	if (!damaged.length) return null;
 	return warn(`${names(damaged)} had to repair damaged files. Check the disk.`);

@@ -137,6 +137,7 @@ def _disk_fault_metrics(status: ClusterStatus, usage: Usage) -> Iterator[Metric]
     awaited = sum(len(each.waits_for) for each in status.members if each.id == status.node_id)
     yield gauge("awaited_members", "Members without which this node does not vote.", awaited)
     yield gauge("lost_backups", "Files with tasks that the cluster has lost.", usage.lost_backups)
+    yield gauge("missing_bodies", "Bodies that could not be repaired.", usage.missing_bodies)
     yield gauge(
         "disk_too_slow",
         "Whether this node is not ready because its disk is too slow.",

@@ -119,6 +119,7 @@ class ClusterResponse(TypedDict):
     disk_bytes_max: Count | None
     damaged_files: Count
     lost_backups: Count
+    missing_bodies: Count
     sync_seconds: Seconds | None
     uptime_seconds: Seconds
 
@@ -208,6 +209,7 @@ def _own_view(service: Service) -> ClusterResponse:
         "disk_bytes_max": min(usage.disk_quotas.values(), default=None),
         "damaged_files": usage.damaged_files,
         "lost_backups": usage.lost_backups,
+        "missing_bodies": usage.missing_bodies,
         "sync_seconds": service.recorder.recent_syncs().percentile(0.99),
         "uptime_seconds": round(status.uptime_seconds, 3),
     }

@@ -218,7 +218,11 @@ def test_a_node_that_does_not_vote_is_named_with_the_member_that_it_waits_for(ta
 
 @pytest.mark.parametrize(
     ("field", "colour", "words"),
-    [("lost_backups", "bad", "quorate resubmit"), ("damaged_files", "warn", "Check the disk")],
+    [
+        ("lost_backups", "bad", "quorate resubmit"),
+        ("damaged_files", "warn", "Check the disk"),
+        ("missing_bodies", "bad", "is damaged"),
+    ],
 )
 def test_lost_tasks_and_damaged_files_are_shown(tab: Page, field, colour, words) -> None:
     found = verdict(tab, "ofCluster", nodes(node("node3", **{field: 1})), NO_HISTORY)

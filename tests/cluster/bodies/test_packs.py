@@ -1,0 +1,70 @@
+"""Packs in a real directory give back what was written, or nothing."""
+
+import pytest
+
+from quorate.cluster.bodies.pack import References
+from quorate.cluster.bodies.packs import PackReader, Packs
+from quorate.cluster.body_frames import pack_reference
+from quorate.cluster.raft.storage import Directory
+from quorate.cluster.state_machine.payloads import Stored, digest_of
+
+
+@pytest.fixture
+def packs(tmp_path):
+    storage = Directory(tmp_path)
+    yield Packs(storage)
+    storage.close()
+
+
+def bodies(*numbers, text=b"body"):
+    contents = {number: b"%s %d" % (text, number) for number in numbers}
+    return {Stored(n, len(each), digest_of(each)): each for n, each in contents.items()}
+
+
+def listed(*numbers):
+    return References(b"".join(map(pack_reference, bodies(*numbers))))
+
+
+def test_bodies_are_found_in_packs_whose_ranges_overlap(packs):
+    packs.write(bodies(5, 1))
+    packs.write(bodies(1, 3, 5))
+
+    assert PackReader(packs.storage).read(bodies(1, 2, 3, 5)) == bodies(1, 3, 5)
+    assert list(packs.lacking(listed(1, 2, 3, 6))) == list(bodies(2, 6))
+
+
+def test_another_body_with_the_same_number_does_not_count(packs):
+    packs.write(bodies(1, text=b"lost"))
+
+    assert (packs.read(bodies(1)), len(packs.lacking(listed(1))), packs.damaged) == ({}, 1, set())
+
+
+def test_every_flipped_byte_and_every_cut_is_noticed(packs, tmp_path):
+    written = bodies(1, 2)
+    path = tmp_path / packs.write(written).name
+    whole = path.read_bytes()
+    for at in range(len(whole)):
+        for damaged in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]):
+            path.write_bytes(damaged)
+            reader = PackReader(packs.storage)
+
+            assert reader.read(written).items() < written.items()
+            assert len(reader.damaged) == 1
+
+
+def test_a_rewrite_keeps_the_intact_bodies_beside_a_damaged_one(packs, tmp_path):
+    old = packs.write(bodies(1, 2, 3))
+    path = tmp_path / old.name
+    path.write_bytes(path.read_bytes()[:-1])
+
+    packs.rewrite([(old, list(bodies(2, 3)))])
+
+    assert (packs.read(bodies(1, 2, 3)), path.exists()) == (bodies(2), False)
+
+
+def test_a_rewrite_does_not_delete_its_own_result(packs):
+    old = [(packs.write(each), list(each)) for each in (bodies(1, 2), bodies(2))]
+
+    packs.rewrite(old)
+
+    assert PackReader(packs.storage).read(bodies(1, 2)) == bodies(1, 2)
