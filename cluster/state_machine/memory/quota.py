@@ -45,7 +45,8 @@ def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> R
     stored = 0
     for new in tasks:
         need += sizes.new_task_bytes(new, state.machine_version)
-        stored += payloads.new_stored_size(new.payload)
+        if len(new.payload) > payloads.INLINE_BYTES_MAX:
+            stored += len(new.payload)
     refused = claim_bytes(
         state,
         need + later,

@@ -149,7 +149,9 @@ def task_bytes(task: Task) -> int:
     run = task.run
     if run is None:
         return size
-    size += payloads.stored_size(run.result) + payloads.stored_size(run.progress)
+    size += payloads.stored_size(run.result)
+    if run.progress is not None:
+        size += payloads.stored_size(run.progress)
     if run.exceptions:
         size += exceptions_bytes(run.exceptions)
     if run.output is not None or run.logs is not None:

@@ -223,7 +223,8 @@ def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str
     durations.add_run(state, task, run, has_failed=False)
     run.result = state.store(result)
     state.bytes_used += sizes.blob_bytes(run.result)
-    state.disk.bytes_used += payloads.stored_size(run.result)
+    if run.result is not result:
+        state.disk.bytes_used += len(result)
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)

@@ -391,8 +391,10 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
         is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
-    task = blank_task(task_id, state.store(payload), spec, now, number)
-    state.disk.bytes_used += payloads.stored_size(task.payload)
+    kept = state.store(payload)
+    if kept is not payload:
+        state.disk.bytes_used += len(payload)
+    task = blank_task(task_id, kept, spec, now, number)
     task.extras = extras
     task.run_at_ms = run_at_ms
     if extras is not None and extras.depends_on:
