@@ -25,8 +25,8 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.payloads import JSON
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.payloads import JSON, Stored
+from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask
 from quorate.cluster.state_machine.step_values import StepPage
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
@@ -68,6 +68,7 @@ def evidence_of(
     machine = max(machines, key=lambda each: each.applied_index, default=None)
     rows = [row for number, each in enumerate(attempts) for row in _rows(number, each)]
     rows += _bulk_retries(attempts, events)
+    bodies = cluster.bodies.contents() if changes else {}
     return Evidence(
         rows=rows,
         events=events,
@@ -76,7 +77,7 @@ def evidence_of(
         faults=observer.faults,
         begun_anew=observer.begun_anew,
         final={} if machine is None else _final(machine, rows, _purged(attempts, events)),
-        workflows=_workflows(machine or StateMachine(), history, changes),
+        workflows=_workflows(machine or StateMachine(), bodies, history, changes),
         is_drained=False,
         healed=cluster.plan.seconds,
         nodes=probed,
@@ -178,7 +179,9 @@ def _final(
     The status is None if the task does not exist. Tasks that were purged are left out.
     """
     views = {
-        row.args["id"]: machine.answer(GetTask(row.args["id"])) for row in rows if row.f == "submit"
+        row.args["id"]: machine.answer(GetStatus(row.args["id"]))
+        for row in rows
+        if row.f == "submit"
     }
     return {
         task_id: None if view is None else str(view.status)
@@ -187,7 +190,12 @@ def _final(
     }
 
 
-def _workflows(machine: StateMachine, history: History, changes: Sequence[Change]) -> Workflows:
+def _workflows(
+    machine: StateMachine,
+    bodies: Mapping[Stored, bytes],
+    history: History,
+    changes: Sequence[Change],
+) -> Workflows:
     """What clients and handlers saw of workflows, and the steps that *machine* has at the end."""
     tasks = {task.id: task for change in changes for task in change.after.values()}
     lists = [
@@ -197,7 +205,8 @@ def _workflows(machine: StateMachine, history: History, changes: Sequence[Change
     ]
     parents, notify, deliveries = {}, {}, {}
     for task in tasks.values():
-        view, page = machine.answer(GetTask(task.id)), machine.answer(GetSteps(task.id))
+        view = machine.answer(GetTask(task.id), bodies)
+        page = machine.answer(GetSteps(task.id), bodies)
         if view is not None and page is not None:
             blocked_on = view.blocked_on if view.status == "blocked" else None
             listed = _step_list(task.id, machine.applied_index, page)

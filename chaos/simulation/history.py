@@ -47,6 +47,7 @@ class Attempt:
     value: Any = None
     index: int = 0
     term: int = 0
+    lacks_bodies: bool = False  # Whether the node said that it could not read a body.
 
 
 @dataclass(slots=True)

@@ -43,7 +43,9 @@ from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.invariants.workflows import Change, changes_of, judge_workflows
 from quorate.chaos.simulation.plan import Plan
+from quorate.cluster.bodies import store
 from quorate.cluster.raft import log_replication
+from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 
@@ -171,9 +173,10 @@ class Simulation:
 
     def _findings(self) -> list[tuple[str, str]]:
         changes, orders = self.judge.members.changes(), self.cluster.operator.orders
+        intact = [node.name for node in self.cluster.nodes if not node.host.disk.originals]
         return [
             *judge_orders(changes, orders),
-            *judge_reads(self.history.attempts),
+            *judge_reads(self.history.attempts, intact=intact),
             *judge_workflows(self._changes),
             *judge_history(self.judge.ledger, self.history.attempts, seconds=self.world.now),
         ]
@@ -327,6 +330,8 @@ class Simulation:
             self.world.run(min(moment, look_at))
             if self.world.now >= look_at:
                 self.judge.look()
+                for node in self.cluster.nodes if self.plan.body_bytes else ():
+                    self.cluster.bodies.look(node, self.world.now)
 
     def _report(self) -> Report:
         judge = self.judge
@@ -389,9 +394,12 @@ def simulate(plan: Plan, *, bug: str | None = None) -> Report:
 
 @contextmanager
 def _tuned(plan: Plan) -> Iterator[None]:
-    """Temporarily set the product's maximum append batch size to the value in *plan*."""
-    usual, log_replication.BATCH_ENTRIES = log_replication.BATCH_ENTRIES, plan.batch_entries
+    """Temporarily set the product's limits that are no settings, so that they fit *plan*."""
+    usual = log_replication.BATCH_ENTRIES, store.BEHIND_BYTES, store.UNWRITTEN_BYTES_MAX
+    log_replication.BATCH_ENTRIES = plan.batch_entries
+    store.BEHIND_BYTES = store.BEHIND_BYTES * plan.pack_bytes // PACK_BYTES
+    store.UNWRITTEN_BYTES_MAX = store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES
     try:
         yield
     finally:
-        log_replication.BATCH_ENTRIES = usual
+        log_replication.BATCH_ENTRIES, store.BEHIND_BYTES, store.UNWRITTEN_BYTES_MAX = usual

@@ -10,7 +10,7 @@ from quorate.chaos.simulation.clients.caller import Broken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.node import SimulatedNode
-from quorate.cluster.errors import QuorateError
+from quorate.cluster.errors import QuorateError, StorageError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
@@ -25,7 +25,7 @@ STALLS_SECONDS = (0.0, 0.5, 2.0)
 class Archivist(Client):
     """Does both again and again, through random nodes."""
 
-    on_backup: Callable[[SimulatedNode, bytes], None]
+    on_backup: Callable[[SimulatedNode, bytes | StorageError], None]
 
     async def run(self) -> None:
         await asyncio.gather(self._read_tasks(), self._take_backups())
@@ -50,6 +50,10 @@ class Archivist(Client):
         async def copy_of(replica: Replica) -> bytes:
             async with replica.copy() as copy:
                 await asyncio.sleep(stall_seconds)
-                return b"".join([part async for part in copy.parts()])
+                try:
+                    return b"".join([part async for part in copy.parts()])
+                except StorageError as error:
+                    self.on_backup(node, error)
+                    raise
 
         self.on_backup(node, await self.ask(node, copy_of, patience_seconds=PATIENCE_SECONDS))

@@ -16,7 +16,7 @@ from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestK
 from quorate.chaos.simulation.hosts.clock import Dice, World
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import Operation, SimulatedNode
-from quorate.cluster.errors import NotCaughtUp, NotCommitted
+from quorate.cluster.errors import BodyUnavailable, NotCaughtUp, NotCommitted
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.commands import Command
@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.new_task import (
 )
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 
@@ -145,12 +145,16 @@ class Client(Caller):
             value = await self.ask(node, operation)
         except (NotCommitted, NotCaughtUp, NotServed):
             attempt.outcome = Outcome.FAIL
+        except BodyUnavailable as error:
+            attempt.outcome, attempt.lacks_bodies = Outcome.FAIL, bool(error.bodies)
         except Exception:  # noqa: BLE001 - after other errors, the outcome is unknown.
             attempt.outcome = Outcome.INFO
         else:
             attempt.outcome = Outcome.OK
             attempt.index, attempt.term = value.index, value.term
             attempt.value = value.reply if attempt.kind is RequestKind.WRITE else value.value
+            if isinstance(attempt.value, TaskPage | DeadPage):
+                attempt.lacks_bodies = any(task.has_lost_bodies for task in attempt.value.tasks)
             self.seen_index = max(self.seen_index, value.index)
         attempt.returned = self.world.now
         self.world.record(attempt.outcome.encode(), b"%d" % attempt.index)

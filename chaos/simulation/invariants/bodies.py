@@ -6,7 +6,8 @@ what a node believes that it has.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgpack
@@ -19,6 +20,8 @@ from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster import body_frames, codec
+from quorate.cluster.bodies import store
+from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
@@ -35,6 +38,8 @@ BACKED_UP = "a backup holds all bodies"
 ERASED = "dead bodies leave the disks"
 NOT_READ = "applying an entry reads no body"
 BOUNDED = "the bodies in memory are limited"
+
+OVERFULL_SECONDS = 3.0  # By then, a node that cannot write its bodies must have stopped.
 
 
 class _AllBodies(Bodies):
@@ -67,38 +72,69 @@ class BodyPromises:
         self._machine = StateMachine(bodies=self._bodies)
         self._entries = 0  # How many of the judge's entries it has applied.
         self._holdings: dict[str, _Holdings] = {}
+        self._disks: dict[str, Disk] = {}
+        # Since when each process has had too many unwritten bodies, and no hope to write them.
+        self._overfull_since: dict[tuple[str, int], float] = {}
+
+    def look(self, node: SimulatedNode, now: float) -> None:
+        """Check the memory of *node*."""
+        self._catch_up()
+        unwritten, cached = self._in_memory(node)
+        if cached > self._plan.body_cache_bytes:
+            self._judge.broken(BOUNDED, f"{node.name} caches {cached} bytes")
+        disk, process = node.host.disk, (node.name, node.starts)
+        is_refused = disk.refuses_packs and disk.sync_seconds == self._plan.sync_seconds
+        if not (is_refused and node.is_serving and unwritten > store.UNWRITTEN_BYTES_MAX):
+            self._overfull_since.pop(process, None)
+        elif now - self._overfull_since.setdefault(process, now) > OVERFULL_SECONDS:
+            self._judge.broken(BOUNDED, f"{node.name} goes on with {unwritten} unwritten bytes")
 
     def disk_changed(self, node: SimulatedNode) -> None:
-        """Check that the node would lose no body if it lost its power now."""
-        disk = node.host.disk
-        for stored in self._lacking(node.name, disk):
-            if not any(self._bodies.contents[stored] in each for each in disk.originals):
+        """Check that the node would lose no body if it lost its power now.
+
+        It may lack one that a fault has damaged, also on the node that sent it a snapshot.
+        """
+        self._disks[node.name] = node.host.disk
+        for stored in self._lacking(node.name, node.host.disk):
+            damaged = (each for disk in self._disks.values() for each in disk.originals)
+            if not any(self._bodies.contents[stored] in each for each in damaged):
                 self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
                 return
 
-    def backed_up(self, node: SimulatedNode, backup: bytes) -> None:
-        """Check a backup that *node* has sent without an error."""
+    def backed_up(self, node: SimulatedNode, backup: bytes | StorageError) -> None:
+        """Check a backup that *node* has sent, or the error with which it has broken off."""
+        if isinstance(backup, StorageError):
+            if not any(disk.originals for disk in self._disks.values()):
+                self._judge.broken(BACKED_UP, f"{node.name} has an intact disk, but: {backup}")
+            return
         self._catch_up()
         self._judge.happened["backups"] += 1
         reader, bodies = FrameReader(), Bodies()
         frames = list(reader.feed(backup))[1:]
         for frame in filter(body_frames.is_bodies, frames):
-            for stored, content in body_frames.unpack_bodies(frame):
-                bodies.add(stored, content)
+            with suppress(StorageDamaged):
+                for stored, content in body_frames.unpack_bodies(frame):
+                    bodies.add(stored, content)
         lacking = [s for s in _references(frames) if bodies.get(s) != self._bodies.contents[s]]
         if lacking or not reader.is_whole:
             self._judge.broken(BACKED_UP, f"that of {node.name} lacks {lacking[:1] or 'its end'}")
 
+    def contents(self) -> Mapping[Stored, bytes]:
+        """All bodies so far, dead or live."""
+        self._catch_up()
+        return self._bodies.contents
+
     def dead(self) -> list[Stored]:
         """The bodies to which the newest state does not refer, unless a live one contains them."""
-        self._catch_up()
-        contents = self._bodies.contents
+        contents = self.contents()
         live = set(_references(codec.dump_state_machine(self._machine)))
         kept = b"".join([contents[stored] for stored in live])
         return [each for each in contents if each not in live and contents[each] not in kept]
 
     def unsettled(self, node: SimulatedNode, dead: Sequence[Stored]) -> Iterator[Finding]:
-        """What *node* has yet to repair, and which of the bodies *dead* it has yet to erase."""
+        """What *node* has yet to write, to repair, and to erase of the bodies *dead*."""
+        if (unwritten := self._in_memory(node)[0]) >= self._plan.pack_bytes:
+            yield BOUNDED, f"{node.name} has not written {unwritten} bytes"
         self._holdings.pop(node.name, None)
         for stored in self._lacking(node.name, node.host.disk):
             yield REPAIRED, f"{node.name} still lacks {stored}"
@@ -106,6 +142,13 @@ class BodyPromises:
             for name, file in node.host.disk.files.items():
                 if self._bodies.contents[stored] in file.content:
                     yield ERASED, f"{name} of {node.name} still has {stored}"
+
+    def _in_memory(self, node: SimulatedNode) -> tuple[int, int]:
+        """The bytes of the node's unwritten bodies, and of the others that it has in memory."""
+        bodies = Bodies() if node.replica is None else node.replica.machine.state.bodies
+        held = [stored for stored in self._bodies.contents if bodies.get(stored)]
+        unwritten = sum(stored.size for stored in held if bodies.unwritten(stored))
+        return unwritten, sum(stored.size for stored in held) - unwritten
 
     def _lacking(self, host: str, disk: Disk) -> Iterator[Stored]:
         """The bodies of the newest snapshot that are neither in it nor in a pack."""
@@ -137,10 +180,11 @@ class BodyPromises:
                     self._judge.broken(NOT_READ, f"entry {index} has read one")
 
 
-def judge_reads(attempts: Sequence[Attempt]) -> Iterator[Finding]:
+def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Iterator[Finding]:
     """Compare the tasks and leases that clients got with what clients sent, and not with a state.
 
-    `output.py` and `workflows/` do the same for output, logs, steps and signals.
+    `output.py` and `workflows/` do the same for output, logs, steps and signals. No fault has
+    damaged the disks of the nodes *intact*.
     """
     asked = [each.asked for each in attempts]
     payloads = {t.id: t.payload for each in asked if isinstance(each, Submit) for t in each.tasks}
@@ -151,6 +195,9 @@ def judge_reads(attempts: Sequence[Attempt]) -> Iterator[Finding]:
         if isinstance(each, Report | Restart)
     }
     for attempt in attempts:
+        if attempt.lacks_bodies and attempt.node in intact:
+            yield READ, f"{attempt.node} lacked a body for {attempt.asked}"
+            return
         for got in attempt.value if type(attempt.value) is tuple else (attempt.value,):
             if not isinstance(got, TaskView | Lease):
                 continue

@@ -206,7 +206,7 @@ def _writes(
 
 def _reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
-        if number in replayed.answers and replayed.answers[number] != read.value:
+        if not read.lacks_bodies and replayed.answers.get(number, read.value) != read.value:
             yield (
                 "a read returns the state at its index",
                 f"{read.process} at {read.index} on {read.node}: {read.asked}",

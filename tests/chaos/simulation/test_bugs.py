@@ -13,8 +13,10 @@ from quorate.chaos.simulation.workload_profiles import PROFILES
 # `quorate chaos bugs`.
 PROFILED = (
     "apply-beyond-durable",
+    "bodies-not-verified",
     "commit-beyond-vouched",
     "commit-of-an-earlier-term",
+    "copied-bodies-collected",
     "corrections-are-time",
     "damage-is-cut",
     "handled-moments-missed",
