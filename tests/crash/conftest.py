@@ -22,6 +22,8 @@ Report = Callable[[str], None]
 
 # Nodes take a snapshot after a few hundred commands, and then keep almost no older log.
 SNAPSHOTS_OFTEN = {"snapshot_bytes": 96 * 1024, "segment_bytes": 32 * 1024, "tail_entries": 50}
+# Nodes write a pack after a few bodies, and read nearly every body from its pack.
+SMALL_PACKS = {"pack_bytes": 32 * 1024, "body_cache_bytes": 16 * 1024}
 
 
 @pytest.fixture

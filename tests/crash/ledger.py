@@ -11,17 +11,24 @@ import contextlib
 import random
 import re
 import uuid
+import zlib
 from collections import Counter
 from collections.abc import AsyncIterator
 
+from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.tasks.commands import Complete, Submit
+from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
 from tests.crash.nodes import Gone, Nodes, Object
 
 CLIENTS = 8
 WORKERS = 2
 LEASES = 8
+READ_TASKS = 1_000  # How many tasks one request reads.
+LARGE_BYTES = (*[1_500] * 12, 4_000, 4_000, 4_000, 50_000)  # Each body draws one as its limit.
+# Progress is replaced at once, which leaves packs that are dead, or mostly dead.
+PROGRESS_BYTES = (0, 0, 25_000, 40_000)
 _LEADS = re.compile(r" (\w+) leads term (\d+)$")
 
 
@@ -32,10 +39,11 @@ class BrokenWord(AssertionError):
 class Ledger:
     """The requests that were sent to one cluster, and their outcomes."""
 
-    def __init__(self, nodes: Nodes, *, seed: int) -> None:
+    def __init__(self, nodes: Nodes, *, seed: int, has_large_bodies: bool = False) -> None:
         self.nodes = nodes
+        self.has_large_bodies = has_large_bodies
         self.random = random.Random(seed)
-        self.attempted: dict[str, None] = {}
+        self.attempted: dict[str, int] = {}  # The checksum of each task's data.
         self.acknowledged: dict[str, None] = {}
         self.refused: set[str] = set()
         self.results: dict[str, str] = {}  # The results of acknowledged completions.
@@ -48,10 +56,10 @@ class Ledger:
     async def submit(self, *, name: str | None = None, delay_ms: int = 0) -> str:
         """Submit one task through *name* or any node. Return "done", "refused" or "unknown"."""
         task_id = str(uuid.UUID(int=self.random.getrandbits(128), version=4))
-        payload = bytes(self.random.randrange(20, 1_500))
+        payload = self._body(task_id).encode()
         task = NewTask.of(task_id, "echo", payload, "application/json", delay_ms=delay_ms)
         command = Submit((task,))
-        self.attempted[task_id] = None
+        self.attempted[task_id] = zlib.crc32(payload)
         name = name or self._any_node()
         if name is None:
             self.refused.add(task_id)  # No node was asked.
@@ -133,13 +141,23 @@ class Ledger:
     async def _complete(self, lease: list[object]) -> None:
         task_id, token = str(lease[0]), int(str(lease[1]))
         result = f"{task_id} under {token}"
+        if self.has_large_bodies:
+            result = self._body(result)
+            if size := self.random.choice(PROGRESS_BYTES):
+                await self._insist(Report(task_id, token, self.random.randbytes(size)))
+                await self._insist(Report(task_id, token, b"done"))
         answer = await self._insist(Complete(task_id, token, result.encode()))
         if answer["reply"][0] not in {"Accepted", "Settled"}:  # Version 0.1.0 uses the second name.
             raise BrokenWord(f"a completion of {task_id} under {token} was refused: {answer}")
         self.results[task_id] = result
         self._note("completed")
 
-    async def _insist(self, command: Register | Offer | Complete) -> Object:
+    def _body(self, label: str) -> str:
+        """A text of random length, which repeats *label*."""
+        limit = self.random.choice(LARGE_BYTES) if self.has_large_bodies else 1_500
+        return label * (1 + self.random.randrange(limit) // len(label))
+
+    async def _insist(self, command: Register | Offer | Report | Complete) -> Object:
         """Repeat an idempotent command until it is done."""
         while True:
             name = self._any_node()
@@ -162,6 +180,12 @@ class Ledger:
             return
         if answer["tasks"] == [None] or answer["index"] < index:
             raise BrokenWord(f"{name} does not know {task_id}, acknowledged at {index}: {answer}")
+        self._check_payload(name, task_id, answer["tasks"][0])
+
+    def _check_payload(self, name: str, task_id: str, task: list[object]) -> None:
+        # The runners of released versions report no checksum.
+        if task[2:] not in ([], [self.attempted[task_id]]):
+            raise BrokenWord(f"{name} has other data for {task_id} than was submitted")
 
     async def _pause(self) -> None:
         """Wait briefly for other requests to make progress."""
@@ -209,15 +233,19 @@ class Ledger:
                 raise BrokenWord(f"{status['node_id']} has another state at index {index}")
 
     async def _hold_to_its_word(self, name: str) -> None:
-        ids = list(self.attempted)
-        answer = await self.nodes[name].ask("tasks", ids=ids)
-        assert answer["fate"] == "done", answer
-        tasks = dict(zip(ids, answer["tasks"], strict=True))
+        attempted, tasks = list(self.attempted), {}
+        for first in range(0, len(attempted), READ_TASKS):
+            ids = attempted[first : first + READ_TASKS]
+            answer = await self.nodes[name].ask("tasks", ids=ids)
+            assert answer["fate"] == "done", answer
+            tasks.update(zip(ids, answer["tasks"], strict=True))
         present = {task_id for task_id, task in tasks.items() if task is not None}
 
         lost = self.acknowledged.keys() - present
         if lost:
             raise BrokenWord(f"{name} lost {len(lost)} acknowledged tasks, {min(lost)} among them")
+        for task_id in present:
+            self._check_payload(name, task_id, tasks[task_id])
         undead = self.refused & present
         if undead:
             raise BrokenWord(f"{name} has tasks that it certainly refused: {undead}")
@@ -231,6 +259,19 @@ class Ledger:
             raise BrokenWord(
                 f"{name} took {answer['completed_ever']} completions of {len(completed)} tasks"
             )
+
+    async def check_disks(self) -> None:
+        """After `settle`, kill all nodes. Each disk must hold all bodies without a peer's help."""
+        assert self.nodes.packs(), "no pack was written: the test proves too little"
+        if self.nodes.count_lines(r"damaged|missing"):
+            raise BrokenWord("a node found damage, although no disk was damaged")
+        await self.nodes.kill(*self.nodes.names)
+        for name, data in self.nodes.data.items():
+            machine = read_directory(data).machine
+            for task_id in self.acknowledged:
+                task = machine.answer(GetTask(task_id))
+                if task is None or zlib.crc32(task.payload) != self.attempted[task_id]:
+                    raise BrokenWord(f"the disk of {name} lacks the data of {task_id}")
 
     def _hold_terms(self) -> None:
         leaders: dict[int, str] = {}

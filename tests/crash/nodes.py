@@ -29,6 +29,7 @@ from tests.ports import HOST, next_port
 ANSWER_SECONDS = 20.0  # Much longer than the timeouts inside the runner process.
 READY_SECONDS = 30.0
 _ROOT, _RUNNER = Path(__file__).parents[2], Path("tests", "crash", "runner.py")
+_UNRELEASED_OPTIONS = ("pack_bytes", "body_cache_bytes")
 _STILL = "TDZX"  # proc_pid_stat(5): stopped, in an uninterruptible system call, dead, gone.
 
 Object = dict[str, Any]
@@ -209,6 +210,8 @@ class Nodes:
             "lease_seconds": 600.0,
             **self.options,
         }
+        for option in _UNRELEASED_OPTIONS if name in self.roots else ():
+            options.pop(option, None)
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         root = self.roots.get(name, _ROOT)
         environment |= {
@@ -343,6 +346,10 @@ class Nodes:
         """Whether every node runs, knows the members, and is one of them with its current disk."""
         are_bound = all(s["is_member"] and s["stage"] == "FORMED" for s in statuses)
         return are_bound and len(statuses) == len(self.names)
+
+    def packs(self) -> list[Path]:
+        """The files of all nodes that hold bodies."""
+        return [file for data in self.data.values() for file in data.glob("*.pack")]
 
     def count_lines(self, pattern: str) -> int:
         """Count the lines in all logs that match *pattern*."""

@@ -14,6 +14,7 @@ import json
 import logging
 import os
 import sys
+import zlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -93,14 +94,16 @@ async def propose(replica: Replica, *, command: str, timeout_seconds: float = 2.
 
 
 async def tasks(replica: Replica, *, ids: list[str], timeout_seconds: float = 2.0) -> Object:
-    """The status and result of each task (None if unknown), all read at the same log index."""
+    """The status, the result and the checksum of the data of each task; None if it is unknown."""
     counted = await replica.read(GetCounts(), timeout_seconds=timeout_seconds)
     views = []
     for task_id in ids:
-        # A stale read directly after the linearizable one: no entry is applied in between.
+        # After the linearizable read, a stale one is new enough.
         view = await replica.read(GetTask(task_id), consistency=Consistency.STALE)
         task = view.value
-        views.append(None if task is None else [task.status, (task.result or b"").decode()])
+        views.append(
+            task and [task.status, (task.result or b"").decode(), zlib.crc32(task.payload)]
+        )
     return {
         "tasks": views,
         "total": sum(count for _, count in counted.value.by_status),
@@ -146,12 +149,12 @@ ACTIONS: dict[str, Callable[..., Awaitable[Object]]] = {
 
 
 def tell(row: Object) -> None:
-    sys.stdout.write(json.dumps(row, default=_size) + "\n")
+    sys.stdout.write(json.dumps(row, default=_kind) + "\n")
     sys.stdout.flush()
 
 
-def _size(content: bytes) -> str:
-    return f"{len(content)} bytes"
+def _kind(body: object) -> str:
+    return type(body).__name__
 
 
 def main() -> int:

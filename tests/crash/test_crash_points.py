@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.crash.conftest import Report, drawn
+from tests.crash.conftest import SMALL_PACKS, Report, drawn
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Gone, Nodes
 from tests.crash.strangers import Impostor
@@ -28,7 +28,7 @@ from tests.seeds import SEED
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-OPTIONS = {"segment_bytes": 8 * 1024, "tail_entries": 5}
+OPTIONS = {"segment_bytes": 8 * 1024, "tail_entries": 5, **SMALL_PACKS}
 DIES_SECONDS = 10.0
 HEARD_SECONDS = 0.5
 FORMS_SECONDS = 15.0
@@ -54,7 +54,7 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
     nodes = Nodes(tmp_path_factory.mktemp("points"), **OPTIONS)
     try:
         await nodes.start()
-        yield Ledger(nodes, seed=SEED)
+        yield Ledger(nodes, seed=SEED, has_large_bodies=True)
     finally:
         await nodes.close()
 
@@ -165,6 +165,20 @@ async def leads(ledger: Ledger, victim: str, point: str) -> None:
         await nodes[victim].ask("lead", to=other)
 
     await until_dead(ledger, victim, lead())
+
+
+async def collects_bodies(ledger: Ledger, victim: str, point: str) -> None:
+    """The victim writes packs, and deletes those whose bodies have been replaced."""
+    await ledger.nodes.kill(victim)
+    await arm(ledger, victim, point)
+
+    async def collect() -> None:
+        async with ledger.under_load():
+            while True:
+                await ledger.acknowledgements(100)
+                await ledger.nodes[victim].ask("snapshot")
+
+    await until_dead(ledger, victim, collect())
 
 
 async def loses_its_leader(ledger: Ledger, victim: str, point: str) -> None:
@@ -337,6 +351,7 @@ LEADS_TO: dict[Scenario, set[str]] = {
         "log.before_segment_removed", "snapshot.before_frame", "snapshot.before_older_removed",
         "snapshot.log_cut", "snapshot.taken", "storage.file_removed",
     },
+    collects_bodies: {"bodies.before_pack_committed", "bodies.before_pack_removed"},
     loses_its_leader: {"engine.before_pre_vote_granted", "transport.before_link_down"},
     falls_behind: {
         "engine.log_restarted", "snapshot.before_install", "snapshot.before_received_committed",

@@ -15,7 +15,7 @@ import pytest
 from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.conftest import StartCluster
-from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report
+from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.storms import storm
 
@@ -29,8 +29,8 @@ DONE_SECONDS = 60.0
 async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
-    nodes = make_nodes(**SNAPSHOTS_OFTEN)
-    ledger = Ledger(nodes, seed=seed)
+    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
+    ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     report(f"QUORATE_TEST_SEED={seed}")
     await nodes.start()
 
@@ -39,6 +39,7 @@ async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
 
     await storm(ledger, strikes=KILLS, strike=kill)
     await ledger.settle()
+    await ledger.check_disks()
 
     taken = nodes.count_lines(r" snapshot at \d+ took ")
     installed = nodes.count_lines(r" installed a snapshot at ")

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from tests.crash.conftest import SNAPSHOTS_OFTEN, Report, skip_out_loud
+from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, Report, skip_out_loud
 from tests.crash.disks import LoopDisk, why_not
 from tests.crash.ledger import BrokenWord, Ledger
 from tests.crash.nodes import Nodes
@@ -67,13 +67,14 @@ async def make_powered(tmp_path: Path) -> AsyncIterator[MakePowered]:
 async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_all(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:
-    nodes, cut_power = make_powered(**SNAPSHOTS_OFTEN)
-    ledger = Ledger(nodes, seed=seed)
+    nodes, cut_power = make_powered(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
+    ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     report(f"QUORATE_TEST_SEED={seed}")
     await nodes.start()
 
     await storm(ledger, strikes=POWER_CUTS, strike=cut_power)
     await ledger.settle()
+    await ledger.check_disks()
 
     taken = nodes.count_lines(r" snapshot at \d+ took ")
     report(f"{POWER_CUTS} power cuts, {taken} snapshots; {ledger.summary()}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report
+from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 
@@ -16,9 +16,9 @@ INSTALLED = r" installed a snapshot at "
 async def test_each_program_installs_the_snapshots_of_the_other(
     released_root: Path, make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
-    nodes = make_nodes(**SNAPSHOTS_OFTEN)
+    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
     nodes.roots = dict.fromkeys(nodes.names, released_root)
-    ledger = Ledger(nodes, seed=seed)
+    ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     await nodes.start()
 
     async with ledger.under_load():
@@ -27,6 +27,7 @@ async def test_each_program_installs_the_snapshots_of_the_other(
             await replace(nodes, name, None)
             ledger.note_hashes(await nodes.whole())
         upgraded = nodes.count_lines(INSTALLED)
+        assert nodes.packs() == [], "the released program could not read them"
         for name in nodes.names:
             await ledger.acknowledgements(ACKNOWLEDGED)
             await replace(nodes, name, released_root)
