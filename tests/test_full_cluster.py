@@ -1,13 +1,14 @@
 """A full cluster on real processes refuses new tasks, keeps working and loses nothing.
 
 Clients submit through every node during the whole test, and a worker completes tasks. The test
-measures the memory of each node. With `QUORATE_TEST_FULL_SECONDS=600` it takes ten minutes and
-allows sixteen times the memory.
+measures the memory and the files of each node. With `QUORATE_TEST_FULL_SECONDS=600` each case takes
+ten minutes and has larger quotas.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import random
@@ -18,6 +19,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from quorate.cluster.settings import BODY_CACHE_BYTES, PACK_BYTES
 from quorate.gateway.client.client import Client
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import LocalCluster, wait_until
@@ -28,34 +30,44 @@ log = logging.getLogger(__name__)
 MIB = 1 << 20
 SECONDS = float(os.environ.get("QUORATE_TEST_FULL_SECONDS", "3"))
 IS_LONG = SECONDS > 60
-MEMORY_BYTES_MAX = (128 if IS_LONG else 8) * MIB
+MEMORY_BYTES_MAX = (128 if IS_LONG else 1) * MIB
+DISK_BYTES_MAX = (1024 if IS_LONG else 24) * MIB
+# The largest data of a task, by the limit that such tasks reach first.
+DATA_BYTES_MAX = {"memory": 500, "disk": 100_000}
 SNAPSHOT_BYTES = 8 * MIB
 CLIENTS_PER_NODE = 4
 WORKERS = 4
 SLOTS = 16
+COMPLETED_MIN = 600  # With large data, these tasks write twice the disk quota.
 SEED = 1
 
 # How much a node's memory may grow from its idle size. The limit covers the tasks, with a 15 %
 # margin for inaccurate estimates. It also covers the log since the last snapshot, the entries kept
-# from before that snapshot, and open requests.
+# from before that snapshot, open requests, and bodies that are cached or not written yet.
 GROWTH_BYTES_MAX = round(1.15 * MEMORY_BYTES_MAX) + max(SNAPSHOT_BYTES, MEMORY_BYTES_MAX // 2)
-GROWTH_BYTES_MAX += (16 + 32) * MIB
+GROWTH_BYTES_MAX += (16 + 32) * MIB + BODY_CACHE_BYTES + 2 * PACK_BYTES
 
 
 @pytest.mark.faults
+@pytest.mark.parametrize("limit", DATA_BYTES_MAX)
 async def test_a_full_cluster_refuses_tasks_on_every_node_and_completes_what_it_has(
-    start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch
+    start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setenv("QUORATE_SNAPSHOT_BYTES", str(SNAPSHOT_BYTES))
-    cluster = await start_cluster(nodes=3, workers=0, memory_bytes_max=MEMORY_BYTES_MAX)
-    run = Run(cluster)
+    cluster = await start_cluster(
+        nodes=3, workers=0, memory_bytes_max=MEMORY_BYTES_MAX, disk_limit=3 * DISK_BYTES_MAX
+    )
+    run = Run(cluster, limit)
     idle = run.resident_bytes()
 
     await run.press_until_every_node_refuses()
     async with asyncio.TaskGroup() as group:
         group.create_task(run.press())
         group.create_task(run.work())
-        await asyncio.sleep(SECONDS)  # The length of the test.
+        await asyncio.sleep(SECONDS)  # The shortest length of the test.
+        while len(run.completed) < COMPLETED_MIN:
+            run.room.clear()
+            await run.room.wait()
         run.is_over = True
         run.room.set()
 
@@ -63,8 +75,8 @@ async def test_a_full_cluster_refuses_tasks_on_every_node_and_completes_what_it_
     log.info("%s; grown by at most %s of %d bytes", run.told(), grown, GROWTH_BYTES_MAX)
 
     assert all(size < GROWTH_BYTES_MAX for size in grown.values()), grown
+    assert run.most_on_disk <= DISK_BYTES_MAX
     assert all(run.refused[name] for name in cluster.places), "each node was pressed on"
-    assert len(run.completed) > 100
     assert await run.tasks_left() == run.acknowledged - run.completed
     assert await hashes_at_one_index(cluster) == 1
 
@@ -72,8 +84,10 @@ async def test_a_full_cluster_refuses_tasks_on_every_node_and_completes_what_it_
 class Run:
     """The responses that clients and workers got, and the most memory that each node used."""
 
-    def __init__(self, cluster: LocalCluster) -> None:
+    def __init__(self, cluster: LocalCluster, limit: str) -> None:
         self.cluster = cluster
+        self.limit = limit
+        self.most_on_disk = 0
         self.acknowledged: set[str] = set()
         self.completed: set[str] = set()
         self.refused: Counter[str] = Counter()  # By node.
@@ -119,18 +133,19 @@ class Run:
     def told(self) -> str:
         return (
             f"{len(self.acknowledged):,} acknowledged, {len(self.completed):,} completed, "
-            f"{self.refused.total():,} refused in {SECONDS:g} s"
+            f"{self.refused.total():,} refused in {SECONDS:g} s, {self.most_on_disk:,} on disk"
         )
 
     async def _submit_until_refused(self, http: aiohttp.ClientSession, name: str) -> None:
         url = f"{self.cluster.places[name].url}/tasks"
         while not self.is_over:
-            size = self._random.randrange(100, 40_000)
+            size = self._random.randrange(100, DATA_BYTES_MAX[self.limit])
             task = {"id": new_id(), "type": "t", "data": "x" * size}
             async with http.post(url, json=task) as answer:
                 body = await answer.json()
             if answer.status == 429:
                 assert (body["code"], answer.headers["Retry-After"]) == ("cluster_full", "1")
+                assert f"({self.limit}_bytes_max)" in body["detail"]
                 self.refused[name] += 1
                 return
             assert answer.status == 201, body
@@ -150,6 +165,9 @@ class Run:
     def _look(self) -> None:
         for name, size in self.resident_bytes().items():
             self.most[name] = max(self.most[name], size)
+            with contextlib.suppress(FileNotFoundError):
+                files = (self.cluster.settings.data / name).iterdir()
+                self.most_on_disk = max(self.most_on_disk, sum(f.stat().st_size for f in files))
 
 
 async def unfinished(client: Client) -> AsyncIterator[str]:
