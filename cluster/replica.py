@@ -8,26 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
-from concurrent.futures import Executor
+from collections.abc import AsyncIterator
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from typing import Any, Self, TypeVar
 
 from quorate.cluster import codec
 from quorate.cluster.clock import MajorityClock
+from quorate.cluster.components import open_backlog, open_driver, open_sequencer, open_upgrade
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import ChangeRefused, MemberUnknown, WireError
 from quorate.cluster.host import Host, RealHost
-from quorate.cluster.raft import disk_records
-from quorate.cluster.raft.driver import Driver, DriverHooks
 from quorate.cluster.raft.interfaces import Timing
-from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
-from quorate.cluster.replication.leader import NOBODY, Planner, Sequencer
+from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.maintenance import Maintenance
 from quorate.cluster.replication.match_planner import MatchPlanner
@@ -36,7 +32,7 @@ from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
-from quorate.cluster.replication.upgrade import Upgrade, check_version
+from quorate.cluster.replication.upgrade import check_version
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS, Answered, Committed, Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.snapshots.compaction import Snapshots
@@ -48,9 +44,8 @@ from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic
-from quorate.cluster.transport.auth import Security
 from quorate.cluster.transport.connection import PeerConnection
-from quorate.cluster.transport.wire import WIRE_VERSION, Channel, Greeting
+from quorate.cluster.transport.wire import Channel
 
 R = TypeVar("R")
 A = TypeVar("A")
@@ -82,7 +77,7 @@ class Replica:
         self._storage = recovered.storage
         self._log_thread = host.open_log_thread()
         timing = Timing.of(settings.election_seconds)
-        self._driver = driver = _open_driver(
+        self._driver = driver = open_driver(
             settings, host, recovered, hooks=self, timing=timing, log_thread=self._log_thread
         )
         self._engine = driver.engine
@@ -91,15 +86,15 @@ class Replica:
             settings, driver=driver, machine=machine, clock=self._clock, timing=timing
         )
         self._snapshots = self._open_snapshots(host, recovered)
-        self._upgrade = _open_upgrade(settings, driver, machine)
+        self._upgrade = open_upgrade(settings, driver, machine)
         self._membership_changes = MembershipChanges(driver, machine=machine, upgrade=self._upgrade)
         self._read_index = ReadIndex(driver)
         self._applied_waiters = AppliedWaiters(
             lambda: self._engine.applied_index, driver.after_tick
         )
         self._watches = Watches(machine)
-        self._backlog = _open_backlog(settings)
-        self._sequencer = _open_sequencer(
+        self._backlog = open_backlog(settings)
+        self._sequencer = open_sequencer(
             settings,
             driver=driver,
             machine=machine,
@@ -471,7 +466,7 @@ class Replica:
         return usage(
             self.machine,
             self._engine.log,
-            self._storage,
+            self.bodies.packs,
             damaged_files=self._snapshots.scrubber.damage_found,
             missing_bodies=len(self._snapshots.collector.missing),
         )
@@ -574,71 +569,3 @@ class Replica:
         self._read_index.leader_changed()
         self._proposals.leader_changed()
         self._snapshots.leader_changed()
-
-
-def _open_sequencer(
-    settings: ReplicaSettings,
-    *,
-    driver: Driver,
-    machine: StateMachine,
-    clock: MajorityClock,
-    dispatch: Callable[[], None],
-) -> Sequencer:
-    return Sequencer(
-        driver,
-        machine,
-        backlog=_open_backlog(settings),
-        clock=clock,
-        lease_ms=round(settings.lease_seconds * 1000),
-        memory_bytes_max=settings.memory_bytes_max,
-        dispatch=dispatch,
-    )
-
-
-def _open_backlog(settings: ReplicaSettings) -> Backlog:
-    return Backlog(commands_max=settings.backlog_commands, bytes_max=settings.backlog_bytes)
-
-
-def _open_upgrade(settings: ReplicaSettings, driver: Driver, machine: StateMachine) -> Upgrade:
-    return Upgrade(
-        driver,
-        machine,
-        newest_version=settings.newest_version,
-        after_seconds=settings.upgrade_after_seconds,
-    )
-
-
-def _open_driver(
-    settings: ReplicaSettings,
-    host: Host,
-    recovered: Recovered,
-    *,
-    hooks: DriverHooks,
-    timing: Timing,
-    log_thread: Executor,
-) -> Driver:
-    memory = recovered.memory
-    return Driver(
-        greeting=Greeting(
-            WIRE_VERSION,
-            "",
-            memory.node_id,
-            memory.incarnation,
-            settings.http,
-            "",
-            settings.newest_version,
-        ),
-        memory=memory,
-        save_memory=partial(disk_records.save, recovered.storage),
-        addresses=settings.members,
-        start=recovered.start,
-        bind=settings.raft_bind or settings.members[settings.node_id],
-        log=recovered.log,
-        log_thread=log_thread,
-        hooks=hooks,
-        timing=timing,
-        security=Security.of(secret=settings.secret, tls=settings.tls),
-        random=host.random,
-        nonce=host.token,
-        wall_ms=host.wall_ms,
-    )

@@ -69,6 +69,7 @@ class Collector:
 
     async def _collect_and_repair(self) -> None:
         if self._report_damage():
+            await self._rescue_carried()
             await self._take_snapshot()  # The damaged bodies may be newer than the last one.
         short = await self._collect()
         if not short.bodies <= self.missing:
@@ -80,8 +81,17 @@ class Collector:
                 len(short.bodies),
                 f"{min(short.silent)} does not answer" if short.silent else "no member has them",
             )
+        self._is_due |= not self._packs.damaged <= self._reported
         self.missing = short.bodies
         self._store.lost = self._store.lost & short.bodies if short.silent else short.bodies
+
+    async def _rescue_carried(self) -> None:
+        """The snapshot may have the only intact copy of a body, which the next one must keep."""
+        for live in await self._read_lists():
+            intact = await self._store.on_thread(self._packs.read, live.carried)
+            for stored, content in live.carried.items():
+                if stored not in intact:
+                    self._store.memory.add(stored, content)
 
     def _report_damage(self) -> bool:
         before, self._reported = self._reported, self._packs.damaged.copy()
@@ -134,19 +144,18 @@ class Collector:
     ) -> list[Stored] | None:
         """The bodies to keep if *pack* should be replaced, and otherwise None."""
         may_stay = pack.size >= SMALL_SHARE * self._store.pack_bytes
-        may_stay &= pack not in self._packs.damaged
         if may_stay and pack.holds_exactly(lists[-1].references.between(pack.first, pack.last)):
             return None
         bodies = list(self._packs.references(pack) or ())
         kept = _needed(bodies, lists)
         is_full = size_of(kept) >= (1 - dead_share_max) * size_of(bodies)
-        return None if not bodies or (may_stay and is_full) else kept
+        is_damaged = not bodies or pack in self._packs.damaged  # See `_remove_replaced`.
+        return None if is_damaged or (may_stay and is_full) else kept
 
     async def _rewrite(self, group: list[tuple[Pack, list[Stored]]]) -> None:
         def rewrite() -> None:
             pack, kept = group[0]
-            is_same = len(group) == 1 and len(kept) == len(self._packs.references(pack) or ())
-            if not is_same or pack in self._packs.damaged:
+            if len(group) > 1 or len(kept) < len(self._packs.references(pack) or ()):
                 self._packs.rewrite(group)
 
         try:
@@ -157,10 +166,13 @@ class Collector:
             self._erasures_due += bool(self._erasures_due)
 
     def _remove_replaced(self, live: LiveList) -> None:
-        """Delete each unreadable pack once the live bodies of its range are in other files."""
+        """Delete each damaged pack once the live bodies of its range are in other files."""
         for pack in sorted(self._packs.damaged & self._reported):
             lacking = self._packs.lacking(live.references.between(pack.first, pack.last))
-            if pack.last <= live.newest_body and live.carried.issuperset(lacking):
+            # The next snapshot carries a body again only if it is still unwritten.
+            waiting = self._store.memory.waiting
+            is_replaced = all(each in live.carried and each in waiting for each in lacking)
+            if is_replaced and pack.last <= live.newest_body:
                 self._packs.remove(pack)
 
 

@@ -22,7 +22,7 @@ class LiveList:
 
     def __init__(self) -> None:
         self.newest_body = 0  # The snapshot says nothing about bodies with higher numbers.
-        self.carried: set[Stored] = set()  # Those whose contents are in the snapshot itself.
+        self.carried: dict[Stored, bytes] = {}  # The bodies that are in the snapshot itself.
         self._parts: list[bytes] = []
         self._frames = 0
 
@@ -43,7 +43,7 @@ class LiveList:
         elif body_frames.is_live_list(frame):
             self._parts.append(frame[body_frames.PREFIX_BYTES :])
         elif body_frames.is_bodies(frame):
-            self.carried.update(stored for stored, _ in body_frames.unpack_bodies(frame))
+            self.carried.update(body_frames.unpack_bodies(frame))
 
     @cached_property
     def references(self) -> References:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import tempfile
 import weakref
+from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import IO
 
@@ -22,29 +23,43 @@ from quorate.cluster.state_machine.payloads import Stored
 _SPOOLED_BYTES = 16 * 1024 * 1024
 
 
-class DirectoryBodies(Bodies):
-    """The packs of a data directory, and the bodies that its snapshot and its log add."""
+class OfflineBodies(Bodies, ABC):
+    """A query for a missing body raises `StorageDamaged`. A snapshot leaves it out."""
 
-    def __init__(self, files: Files, *, skips_damage: bool = False) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._packs = PackReader(files)
-        self._path = files.path("")
-        self._skips_damage = skips_damage
+        self.missing = 0  # How many bodies are known to be damaged or missing.
 
-    def get(self, stored: Stored) -> bytes | None:
-        content = super().get(stored) or self._packs.read([stored]).get(stored)
-        if content is None and not self._skips_damage:
+    def get(self, stored: Stored) -> bytes:
+        content = self.unwritten(stored)
+        if content is None:
             raise StorageDamaged(
-                f"body {stored.number} is damaged or missing in {self._path}. Use the data "
+                f"body {stored.number} is damaged or missing. Use another backup, or the data "
                 "directory of another node"
             )
         return content
 
     def unwritten(self, stored: Stored) -> bytes | None:
-        return self.get(stored)
+        return super().get(stored) or self._read(stored)
+
+    @abstractmethod
+    def _read(self, stored: Stored) -> bytes | None: ...
 
 
-class BackupBodies(Bodies):
+class DirectoryBodies(OfflineBodies):
+    """The packs of a data directory, and the bodies that its snapshot and its log add."""
+
+    def __init__(self, files: Files) -> None:
+        super().__init__()
+        self._packs = PackReader(files)
+
+    def _read(self, stored: Stored) -> bytes | None:
+        content = self._packs.read([stored]).get(stored)
+        self.missing += content is None
+        return content
+
+
+class BackupBodies(OfflineBodies):
     """Remembers where each body is in a backup. Those of a stream go to a temporary file."""
 
     def __init__(self, path: Path | None) -> None:
@@ -56,6 +71,10 @@ class BackupBodies(Bodies):
         )
         weakref.finalize(self, self._file.close)
 
+    def expect(self, frame: bytes) -> None:
+        """Count the bodies in a frame of the live list as missing, until they are noted."""
+        self.missing += (len(frame) - body_frames.PREFIX_BYTES) // body_frames.REFERENCE.size
+
     def note(self, frame: bytes, offset: int) -> None:
         """Check and remember a frame of bodies, which begins at *offset* of the backup."""
         if self._is_copy:
@@ -63,17 +82,15 @@ class BackupBodies(Bodies):
             self._file.write(frame)
         offset += body_frames.PREFIX_BYTES
         for stored, _ in body_frames.unpack_bodies(frame):
+            self.missing -= stored not in self.offsets
             self.offsets[stored] = offset + body_frames.REFERENCE.size
             offset = self.offsets[stored] + stored.size
 
-    def get(self, stored: Stored) -> bytes | None:
+    def _read(self, stored: Stored) -> bytes | None:
         if stored not in self.offsets:
-            return super().get(stored)
+            return None
         self._file.seek(self.offsets[stored])
         content = self._file.read(stored.size)
         if not is_intact(stored, content):
             raise StorageDamaged("the backup has changed while it was read")
         return content
-
-    def unwritten(self, stored: Stored) -> bytes | None:
-        return self.get(stored)

@@ -1,6 +1,7 @@
 """The format of a *pack*: a file of bodies that is written once and never changes.
 
-It has a header, a table of references sorted by number, and the contents in the same order. Its
+It has a header, a table of references sorted by number, and the contents in the same order. The
+table and the header are repeated at the end, so that one damaged byte cannot hide all bodies. Its
 name has the first and the last number, and the table's digest. So two packs with the same name hold
 the same bodies.
 """
@@ -75,13 +76,14 @@ class Table:
 
     def __init__(self, files: Files, pack: Pack) -> None:
         """Read the table. Raises `StorageDamaged` or `OSError`."""
-        header = files.read_at(pack.name, 0, _HEADER.size).ljust(_HEADER.size)
-        magic, size = _HEADER.unpack(header)
-        self.references = References(files.read_at(pack.name, _HEADER.size, min(size, pack.size)))
-        if magic != _MAGIC or not pack.holds_exactly(self.references):
+        first, second = (_read_table(files, pack, at_end=each) for each in (False, True))
+        references = first or second
+        if references is None:
             raise StorageDamaged(f"the table of {files.path(pack.name)} is damaged")
+        self.references = references
+        self.has_damaged_copy = first is None or second is None
         sizes = (each[1] for each in REFERENCE.iter_unpack(self.references.raw))
-        self.offsets = array("Q", accumulate(sizes, initial=_HEADER.size + size))
+        self.offsets = array("Q", accumulate(sizes, initial=_HEADER.size + len(references.raw)))
 
 
 def listed(files: Files) -> Iterator[Pack]:
@@ -95,15 +97,17 @@ def encode(bodies: Mapping[Stored, bytes]) -> tuple[Pack, Iterator[bytes]]:
     """The pack of at least one body, and its bytes in parts."""
     order = sorted(bodies, key=pack_reference)
     table = References(b"".join(map(pack_reference, order)))
-    head = _HEADER.pack(_MAGIC, len(table.raw)) + table.raw
+    header = _HEADER.pack(_MAGIC, len(table.raw))
 
     def parts() -> Iterator[bytes]:
-        yield head
+        yield header + table.raw
         for batch in batches(order, _WRITE_BYTES):
             yield b"".join([bodies[stored] for stored in batch])
+        yield table.raw + header
 
     first, last = order[0].number, order[-1].number
-    return Pack(_name_of(first, last, table), first, last, len(head) + size_of(order)), parts()
+    size = 2 * (len(header) + len(table.raw)) + size_of(order)
+    return Pack(_name_of(first, last, table), first, last, size), parts()
 
 
 def is_intact(stored: Stored, content: bytes) -> bool:
@@ -127,6 +131,15 @@ def batches(bodies: Iterable[Stored], batch_bytes: int) -> Iterator[list[Stored]
             batch, size = [], 0
     if batch:
         yield batch
+
+
+def _read_table(files: Files, pack: Pack, *, at_end: bool) -> References | None:
+    at = max(0, pack.size - _HEADER.size) if at_end else 0
+    magic, size = _HEADER.unpack(files.read_at(pack.name, at, _HEADER.size).ljust(_HEADER.size))
+    if magic != _MAGIC or size > pack.size - _HEADER.size:
+        return None
+    table = References(files.read_at(pack.name, at - size if at_end else _HEADER.size, size))
+    return table if pack.holds_exactly(table) else None
 
 
 def _name_of(first: int, last: int, table: References) -> str:

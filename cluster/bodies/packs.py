@@ -54,20 +54,20 @@ class PackReader:
 
     def references(self, pack: Pack) -> References | None:
         """The bodies in *pack*; None if its table cannot be read."""
-        references = None
+        table = None
         with self._noting_damage(pack):
-            references = self._table(pack).references
-        return references
+            table = self._table(pack)
+        return None if table is None else table.references
 
-    def contents(self, pack: Pack) -> dict[Stored, bytes] | None:
-        """All intact bodies of *pack*; None if it cannot be read."""
-        found = None
+    def contents(self, pack: Pack) -> dict[Stored, bytes]:
+        """All bodies of *pack* that can be read."""
+        found = {}
         with self._noting_damage(pack):
             table, whole = Table(self._files, pack), self._files.read(pack.name)
             places = zip(table.references, table.offsets, strict=False)
             read = ((stored, whole[at : at + stored.size]) for stored, at in places)
             found = dict(each for each in read if format_.is_intact(*each))
-            if len(found) < len(table.references):
+            if len(found) < len(table.references) or table.has_damaged_copy:
                 self.damaged.add(pack)
         return found
 
@@ -134,17 +134,17 @@ class Packs(PackReader):
         return pack
 
     def rewrite(self, old: Sequence[tuple[Pack, Sequence[Stored]]]) -> None:
-        """Replace some packs by one, which keeps the given bodies of each if they are intact.
+        """Replace some packs by one, which keeps the given bodies of each.
 
-        A pack that cannot be read stays.
+        A pack stays if one of them cannot be read: it may be the last copy.
         """
         with self._lock:
             kept: dict[Stored, bytes] = {}
             replaced = []
             for pack, bodies in old:
-                contents = self.contents(pack) if bodies else {}
-                if contents is not None:
-                    kept |= {stored: contents[stored] for stored in bodies if stored in contents}
+                contents = self.contents(pack)
+                if all(stored in contents for stored in bodies):
+                    kept |= {stored: contents[stored] for stored in bodies}
                     replaced.append(pack)
             new = self.write(kept)
             for pack in replaced:

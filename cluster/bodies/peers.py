@@ -11,6 +11,7 @@ from quorate.cluster.bodies.pack import References
 from quorate.cluster.body_frames import REFERENCE, pack_reference
 from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import STORED_FROM, Stored
 from quorate.cluster.transport.wire import Channel
 
@@ -34,11 +35,13 @@ class Peers:
     def __init__(
         self,
         driver: Driver,
+        machine: StateMachine,
         *,
         read: Callable[[Sequence[Stored]], Awaitable[dict[Stored, bytes]]],
         run: Run,
     ) -> None:
         self._driver = driver
+        self._machine = machine
         self._read = read  # Reads from this node only.
         self._run = run
         self._count = 0
@@ -115,6 +118,8 @@ class Peers:
 
     async def _answer(self, peer: str, number: int, bodies: list[Stored]) -> None:
         asker = self._driver.mesh.connections.get(peer)
+        if any(stored.number > self._machine.newest_body for stored in bodies):
+            bodies = []  # They may be in this node's log. An empty answer counts as silence.
         found = await self._read(bodies)
         # A restarted peer uses the same numbers again.
         if self._driver.mesh.connections.get(peer) is asker:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
@@ -20,6 +20,7 @@ from quorate.cluster.bodies.peers import Peers, Run
 from quorate.cluster.errors import StorageError
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
+from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
@@ -51,13 +52,14 @@ class BodyStore:
         pack_bytes: int,
         host: Host,
         driver: Driver,
+        machine: StateMachine,
         log_thread: Executor,
         run: Run,
     ) -> None:
         self.memory = memory
         self.packs = packs
         self.pack_bytes = pack_bytes
-        self.peers = Peers(driver, read=self._read, run=run)
+        self.peers = Peers(driver, machine, read=self._read, run=run)
         self.deleting = asyncio.Lock()  # Hold it to keep all packs.
         self.lost: set[Stored] = set()  # Live bodies that no member had at the last repair.
         self.on_missed: Callable[[], None] = lambda: None
@@ -98,8 +100,11 @@ class BodyStore:
             OSError: a pack cannot be written.
         """
         short = Shortfall(set(), set())
-        lacking = await self.on_thread(self.packs.lacking, live.references)
-        for batch in batches((s for s in lacking if s not in live.carried), self.pack_bytes):
+        # These may be written while the packs are searched.
+        waiting = live.carried.keys() & self.memory.waiting.keys()
+        unpacked = await self.on_thread(self.packs.lacking, live.references)
+        lacking = (stored for stored in unpacked if stored not in waiting)
+        for batch in batches(self._not_carried(lacking, live), self.pack_bytes):
             found = await self._read_here(batch)
             missing = [stored for stored in batch if stored not in found]
             fetched = await self.peers.fetch(missing, timeout_seconds=FETCH_SECONDS, first=first)
@@ -114,6 +119,14 @@ class BodyStore:
     async def on_thread(self, work: Callable[..., T], *arguments: object) -> T:
         """Do blocking work for which no request waits."""
         return await self._loop.run_in_executor(self._writer, work, *arguments)
+
+    def _not_carried(self, lacking: Iterable[Stored], live: LiveList) -> Iterator[Stored]:
+        """Yield those that the snapshot does not carry, and hold the others as unwritten."""
+        for stored in lacking:
+            if stored in live.carried:
+                self.memory.add(stored, live.carried[stored])
+            else:
+                yield stored
 
     async def _read(self, bodies: Sequence[Stored]) -> dict[Stored, bytes]:
         found = await self._read_here(bodies)

@@ -142,11 +142,9 @@ class _RealFiles:
         self._path = path
 
     def names(self) -> list[str]:
-        return sorted(
-            entry.name
-            for entry in self._path.iterdir()
-            if entry.is_file() and entry.name != "lock" and entry.suffix != ".tmp"
-        )
+        with os.scandir(self._path) as entries:  # It needs no system call for each file.
+            names = [entry.name for entry in entries if entry.is_file()]
+        return sorted(name for name in names if name != "lock" and not name.endswith(".tmp"))
 
     def read(self, name: str) -> bytes:
         return (self._path / name).read_bytes()

@@ -13,6 +13,7 @@ from enum import StrEnum
 from importlib.metadata import version
 from typing import NamedTuple
 
+from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.raft import segments
 from quorate.cluster.raft.driver import Driver
@@ -197,11 +198,12 @@ class Usage(NamedTuple):
 
 
 def usage(
-    machine: StateMachine, log: Log, storage: Storage, *, damaged_files: int, missing_bodies: int
+    machine: StateMachine, log: Log, packs: Packs, *, damaged_files: int, missing_bodies: int
 ) -> Usage:
     """Measure the state and the files."""
     most = machine.memory_bytes_max
-    disk = machine.state.disk
+    disk, storage = machine.state.disk, packs.storage
+    others = set(storage.names()).difference(pack.name for pack in packs.all)
     return Usage(
         state_bytes=machine.bytes_used,
         state_bytes_max=most,
@@ -212,7 +214,7 @@ def usage(
         stored_bytes_max=disk.room if disk.quotas else None,
         unfinished_stored_bytes=disk_quota.unended(machine.state),
         unfinished_stored_bytes_max=unended_bytes_max(disk.room) if disk.quotas else None,
-        disk_bytes=_size(storage, storage.names()),
+        disk_bytes=packs.size_bytes + _size(storage, others),
         log_first=log.first_index if len(log) else 0,
         log_last=log.last_index,
         log_bytes=_size(storage, segments.names(storage)),

@@ -55,8 +55,6 @@ OVERDUE_GROWTH = 2
 # snapshot or of the snapshot threshold, whichever is larger. That is enough if the link is faster
 # than the log grows; on a slower link, no amount would be.
 CATCH_UP_GROWTH = 4
-# It also keeps this share of the size of the packs, for which the disk quota leaves room.
-CATCH_UP_PACKS = 0.5
 
 
 class Snapshots:
@@ -74,7 +72,7 @@ class Snapshots:
     ) -> None:
         self._settings = settings
         self._host = host
-        self._storage = storage = recovered.storage
+        self._storage = recovered.storage
         self._driver = driver
         self._engine = driver.engine
         self._log = driver.engine.log
@@ -104,11 +102,16 @@ class Snapshots:
             pack_bytes=settings.pack_bytes,
             host=host,
             driver=driver,
+            machine=machine,
             log_thread=log_thread,
             run=self.run,
         )
+        self._open_components()
+
+    def _open_components(self) -> None:
+        settings, storage, driver = self._settings, self._storage, self._driver
         self._lost = LostEntries(
-            host=host, bodies=self.bodies, engine=self._engine, machine=machine
+            host=self._host, bodies=self.bodies, engine=self._engine, machine=self._machine
         )
         self.scrubber = Scrubber(self, driver, storage, self._thread, settings.scrub_seconds)
         self.collector = Collector(
@@ -314,7 +317,6 @@ class Snapshots:
         needed = self._engine.start_for_followers(tail, oldest=self._log.first_index)
         if needed == tail:
             return tail
-        size += round(self.bodies.packs.size_bytes * CATCH_UP_PACKS / CATCH_UP_GROWTH)
         oldest = self._log.tail_of(
             tail,
             bytes_max=CATCH_UP_GROWTH * max(settings.snapshot_bytes, size),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import logging
 import os
 import stat
 from collections.abc import AsyncIterator, Iterator
@@ -31,6 +32,8 @@ from quorate.cluster.snapshots.file import (
     frame,
     index_of,
 )
+
+logger = logging.getLogger(__name__)
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 
@@ -65,6 +68,8 @@ class SnapshotCopy:
                     raise StorageError(f"body {stored.number} cannot be read from any node")
             for content in body_frames.pack_bodies(found.items()):
                 yield frame(content)
+        if self._bodies.lost:
+            logger.error("the backup lacks %d bodies that no member has", len(self._bodies.lost))
         yield END
 
     async def file_parts(self) -> AsyncIterator[bytes]:

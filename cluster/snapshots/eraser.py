@@ -41,5 +41,7 @@ class Eraser:
                 self._task = self._run(self._begin_round())
 
     async def _begin_round(self) -> None:
-        self.keep_from, self._segment_index = self._segment_index, await self._new_segment()
+        index = await self._new_segment()
+        # The first round keeps nothing, because a restart may have interrupted earlier rounds.
+        self.keep_from, self._segment_index = self._segment_index or index, index
         self.wants_snapshot = True

@@ -102,7 +102,7 @@ class LostEntries:
         )  # fmt: skip
 
     def _frames(self) -> Iterator[bytes]:
-        loader = codec.StateMachineLoader(DirectoryBodies(self._storage, skips_damage=True))
+        loader = codec.StateMachineLoader(DirectoryBodies(self._storage))
         for section in codec.dump_state_machine(self._machine):
             loader.feed(section)
         machine, log = loader.finish(), self._engine.log

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from quorate.cluster import body_frames, codec
-from quorate.cluster.bodies.offline import BackupBodies
+from quorate.cluster.bodies.offline import BackupBodies, OfflineBodies
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import identity
@@ -40,6 +40,12 @@ class Backup(NamedTuple):
 
     machine: StateMachine
     place: SnapshotPoint
+
+    @property
+    def missing_bodies(self) -> int:
+        """How many bodies the file lacks. For a data directory: how many reads have failed."""
+        bodies = self.machine.state.bodies
+        return bodies.missing if isinstance(bodies, OfflineBodies) else 0
 
 
 def read_backup(source: Path | BinaryIO) -> Backup:
@@ -78,6 +84,8 @@ def _without_bodies(contents: Iterator[bytes], bodies: BackupBodies) -> Iterator
         offset += file.FRAME_HEADER_BYTES
         if body_frames.is_bodies(content):
             bodies.note(content, offset)
+        elif body_frames.is_live_list(content):
+            bodies.expect(content)
         else:
             yield content
         offset += len(content)

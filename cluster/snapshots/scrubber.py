@@ -146,7 +146,10 @@ class Scrubber:
 
     async def _check_packs(self) -> None:
         packs, size = self._owner.bodies.packs, 0
-        for pack in sorted(packs.all, key=lambda pack: pack.name <= self._last_pack):
+        if (known := packs.all) and not self._last_pack:
+            # Begin anywhere, so that a node which often restarts reaches all packs.
+            self._last_pack = known[self._engine.applied_index % len(known)].name
+        for pack in sorted(known, key=lambda pack: pack.name <= self._last_pack):
             if size >= PACK_BYTES_MAX:
                 break
             await self._on_thread(partial(packs.check, pack))

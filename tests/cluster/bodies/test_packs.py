@@ -48,18 +48,20 @@ def test_every_flipped_byte_and_every_cut_is_noticed(packs, tmp_path):
             path.write_bytes(damaged)
             reader = PackReader(packs.storage)
 
-            assert reader.read(written).items() < written.items()
+            found = reader.contents(reader.all[0])
+            assert found.items() == reader.read(written).items() <= written.items()
+            assert found or len(damaged) < len(whole)
             assert len(reader.damaged) == 1
 
 
-def test_a_rewrite_keeps_the_intact_bodies_beside_a_damaged_one(packs, tmp_path):
+def test_a_rewrite_keeps_a_pack_whose_live_body_cannot_be_read(packs, tmp_path):
     old = packs.write(bodies(1, 2, 3))
     path = tmp_path / old.name
-    path.write_bytes(path.read_bytes()[:-1])
+    path.write_bytes(path.read_bytes().replace(b"body 3", b"body ?"))
 
     packs.rewrite([(old, list(bodies(2, 3)))])
 
-    assert (packs.read(bodies(1, 2, 3)), path.exists()) == (bodies(2), False)
+    assert (packs.read(bodies(1, 2, 3)), path.exists()) == (bodies(1, 2), True)
 
 
 def test_a_rewrite_does_not_delete_its_own_result(packs):

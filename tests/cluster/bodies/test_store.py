@@ -87,7 +87,7 @@ async def test_damaged_and_missing_packs_are_fetched_from_a_peer(cluster):
     node = nodes.replicas["node1"]
     gone, cut, zeroed = sorted((nodes.data / "node1").glob("*.pack"))
     gone.unlink()
-    cut.write_bytes(cut.read_bytes()[:-1])
+    cut.write_bytes(cut.read_bytes()[:-500])
     zeroed.write_bytes(bytes(100))
 
     assert await data_on(node) == DATA
@@ -107,7 +107,24 @@ async def test_bodies_that_nobody_has_block_neither_other_tasks_nor_backups(clus
     await until(lambda: node.usage().missing_bodies == 3)
 
     assert await data_on(node, others) == others
-    assert data_in(read_backup(io.BytesIO(await backup_of(node))), others) == others
+    backup = read_backup(io.BytesIO(await backup_of(node)))
+    assert (data_in(backup, others), backup.missing_bodies) == (others, 3)
+
+
+async def test_a_body_is_repaired_from_the_snapshot_that_carries_it(cluster):
+    nodes = await filled(cluster, 1)
+    node = nodes.replicas["node1"]
+    await node.propose(Submit((NewTask.of("more", "echo", bytes(3_000), "image/png"),)))
+    await until(lambda: not node.bodies.memory.waiting)
+    path = max((nodes.data / "node1").glob("*.pack"))
+    path.write_bytes(path.read_bytes().replace(DATA["t9"], bytes(1_000)))
+
+    with pytest.raises(BodyUnavailable):
+        await data_on(node, ["t9"])
+    await until(lambda: not node.bodies.packs.damaged)
+    await nodes.stop("node1")
+
+    assert await data_on(await nodes.start("node1")) == DATA
 
 
 @pytest.mark.parametrize("is_stream", [False, True])
@@ -121,7 +138,7 @@ async def test_a_restored_node_has_all_bodies(cluster, tmp_path, is_stream):
     backup = read_backup(io.BytesIO(path.read_bytes()) if is_stream else path)
     restore(backup, data, cluster_id="new", wall_ms=backup.machine.wall_time_ms)
 
-    assert await data_on(await nodes.start("node1")) == DATA
+    assert (await data_on(await nodes.start("node1")), backup.missing_bodies) == (DATA, 0)
 
 
 async def test_a_deleted_task_leaves_all_files_of_an_idle_node(cluster):
