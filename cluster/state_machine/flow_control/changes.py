@@ -204,6 +204,7 @@ def limit_queue(state: State, namespace: str, queue: Queue) -> None:
         queue.limiter.used = queue.by_status[PROCESSING] + queue.overruns
         if former is not None:
             queue.limiter.remember(former, state.flow.now_ms)
+            state.flow.settle(queue.limiter)
     if settings.tenant_concurrency is not None or settings.tenant_rate is not None:
         queue.tenant_limiters = {}
         _keep_rates(

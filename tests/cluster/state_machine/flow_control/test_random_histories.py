@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import random
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.chaos.simulation.invariants.flow_control import FlowPromises
@@ -270,6 +270,7 @@ class History:
 
 @settings(max_examples=EXAMPLES, deadline=None)
 @given(st.integers(0, 2**32))
+@example(24949420)  # The rate of an empty queue changes, and then the state is copied.
 def test_limits_keys_and_unique_tasks_are_exact(seed):
     history = History(seed)
     for _ in range(STEPS):
