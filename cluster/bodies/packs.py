@@ -54,10 +54,11 @@ class PackReader:
 
     def references(self, pack: Pack) -> References | None:
         """The bodies in *pack*; None if its table cannot be read."""
-        table = None
-        with self._noting_damage(pack):
-            table = self._table(pack)
-        return None if table is None else table.references
+        try:
+            return self._table(pack).references
+        except (StorageDamaged, OSError) as error:
+            self._note(pack, error)
+            return None
 
     def contents(self, pack: Pack) -> dict[Stored, bytes]:
         """All bodies of *pack* that can be read."""
@@ -104,8 +105,11 @@ class PackReader:
         try:
             yield
         except (StorageDamaged, OSError) as error:
-            if getattr(error, "errno", None) in _DAMAGE and pack in self.all:
-                self.damaged.add(pack)
+            self._note(pack, error)
+
+    def _note(self, pack: Pack, error: Exception) -> None:
+        if getattr(error, "errno", None) in _DAMAGE and pack in self.all:
+            self.damaged.add(pack)
 
 
 class Packs(PackReader):
