@@ -178,7 +178,8 @@ class MembershipChanges:
         except TimeoutError:
             raise ChangeRefused(
                 f"{node_id} at {address} did not catch up within {CATCH_UP_SECONDS:.0f} s. "
-                "Is it running, with this cluster's members in --cluster?"
+                "Is it running, with this cluster's members in --cluster? If it is still copying "
+                "a large backlog, repeat this request: it keeps what it has copied"
             ) from None
         finally:
             self._adding = None
