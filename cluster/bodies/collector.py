@@ -109,7 +109,12 @@ class Collector:
             await self._delete_dead(lists, dead_share_max=0 if erasures else DEAD_SHARE_MAX)
         if len(lists) == 1:
             self._erasures_due -= erasures
+        is_expected = bool(self._packs.damaged or self.missing)
         short = await self._store.complete(lists[-1])
+        if short.restored and not is_expected:  # A pack went while the node was down.
+            self._on_damage(
+                f"{short.restored} bodies are missing in {self._packs.storage.path('')}"
+            )
         async with self._store.deleting:
             await self._store.on_thread(self._remove_replaced, lists[-1])
         return short

@@ -137,6 +137,13 @@ class Packs(PackReader):
             self._forget(pack.name, instead=(pack,))
         return pack
 
+    def write_new(self, bodies: Mapping[Stored, bytes]) -> None:
+        """Like `write`, but skip the bodies that were stored before the log was replayed."""
+        held = self.read(bodies)
+        if self.damaged:  # Such a pack is about to be deleted.
+            held = {}
+        self.write({stored: content for stored, content in bodies.items() if stored not in held})
+
     def rewrite(self, old: Sequence[tuple[Pack, Sequence[Stored]]]) -> None:
         """Replace some packs by one, which keeps the given bodies of each.
 

@@ -39,6 +39,7 @@ class Shortfall(NamedTuple):
 
     bodies: set[Stored]
     silent: set[str]
+    restored: int = 0  # How many other bodies were lacking, and are stored now.
 
 
 class BodyStore:
@@ -109,6 +110,7 @@ class BodyStore:
             missing = [stored for stored in batch if stored not in found]
             fetched = await self.peers.fetch(missing, timeout_seconds=FETCH_SECONDS, first=first)
             await self.on_thread(self.packs.write, found | fetched.bodies)
+            short = short._replace(restored=short.restored + len(found) + len(fetched.bodies))
             if len(fetched.bodies) < len(missing):
                 short.bodies.update(stored for stored in missing if stored not in fetched.bodies)
                 short.silent.update(fetched.silent)
@@ -161,7 +163,7 @@ class BodyStore:
         waiting = self.memory.waiting
         bodies = {stored: waiting[stored] for stored in next(batches(waiting, self.pack_bytes))}
         thread = self._log_thread if self.memory.waiting_bytes > BEHIND_BYTES else self._writer
-        await self._loop.run_in_executor(thread, self.packs.write, bodies)
+        await self._loop.run_in_executor(thread, self.packs.write_new, bodies)
         # Until now, a snapshot had to carry them.
         for stored, content in bodies.items():
             self.memory.release(stored)

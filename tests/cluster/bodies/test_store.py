@@ -29,7 +29,7 @@ async def until(condition):
 
 async def filled(cluster, size, *, away=None, **options):
     """A cluster in which only the packs and the snapshots have the tasks' data."""
-    nodes = await cluster(size, **SMALL, **options)
+    nodes = await cluster(size, **SMALL | options)
     await until_upgraded(nodes)
     if away:
         await nodes.stop(away)
@@ -95,6 +95,27 @@ async def test_damaged_and_missing_packs_are_fetched_from_a_peer(cluster):
     await until(lambda: not packs.damaged and packs.size_bytes > 9_000)
     await nodes.stop("node1")
     assert data_in(read_directory(nodes.data / "node1")) == DATA
+
+
+async def test_a_pack_that_went_while_its_node_was_down_counts_as_damage(cluster):
+    nodes = await filled(cluster, 3, tail_entries=100)  # A transfer would bring the bodies too.
+    await nodes.stop("node1")
+    min((nodes.data / "node1").glob("*.pack")).unlink()
+    node = await nodes.start("node1")
+
+    assert await data_on(node) == DATA
+
+    await until(lambda: node.usage().damaged_files == 1)
+
+
+async def test_a_replay_stores_no_body_twice(cluster):
+    nodes = await filled(cluster, 1)
+    packs = nodes.replicas["node1"].bodies.packs
+    first, second, _ = before = packs.all
+
+    packs.write_new(packs.contents(first) | packs.contents(second))
+
+    assert packs.all == before
 
 
 async def test_bodies_that_nobody_has_block_neither_other_tasks_nor_backups(cluster):
