@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.raft.engine import Engine
-from quorate.cluster.state_machine.calendar import DATES_FROM
+from quorate.cluster.state_machine.calendar import DATES_FROM, SET_BACKS_FROM
 from quorate.cluster.state_machine.machine import StateMachine
 
 if TYPE_CHECKING:
@@ -171,11 +171,14 @@ class ElapsedTime:
         self._last: AppliedAt | None = None
         self._was_timed = False  # Whether a majority has kept the time since the last entry.
         self._were_only_set_back = True
+        self._is_outage_forgotten = False  # Older rules lose an outage that wrong clocks hide.
 
     def note(self, reading: Reading) -> None:
         """Record any entry, even one without a time."""
         self._was_timed &= reading.is_timed
         self._were_only_set_back = reading.were_only_set_back
+        if self._machine.version < SET_BACKS_FROM and self._first and not reading.is_majority_right:
+            self._is_outage_forgotten = True
 
     def after(self, reading: Reading) -> Iterator[tuple[str, str]]:
         """Check the entry that the state machine has just applied."""
@@ -203,5 +206,5 @@ class ElapsedTime:
         if first is None or last is None or not (self._were_only_set_back and is_corrected):
             return
         lost_ms = (last.real_ms - first.real_ms) - (last.state_ms - first.state_ms)
-        if lost_ms > LOST_MS_MAX:
+        if lost_ms > LOST_MS_MAX and not self._is_outage_forgotten:
             yield "outages and sleep are elapsed time", f"wall time has lost {lost_ms} ms"
