@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.chaos.simulation.clients.clients import Client
+from quorate.chaos.simulation.clients.programs import WORKFLOW
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.history import Outcome, RequestKind
 from quorate.cluster.state_machine.model import Lease
@@ -20,7 +21,9 @@ class Emitter(Worker):
 
     async def _finish(self, lease: Lease) -> None:
         offsets = {Emit: 0, KeepLogs: 0}
-        for _ in range(self.dice.randint(0, 4) if self.knows(OUTPUT_FROM) else 0):
+        # The check of a workflow's output assumes that no batch is dropped.
+        emits = self.knows(OUTPUT_FROM) and lease.type != WORKFLOW
+        for _ in range(self.dice.randint(0, 4) if emits else 0):
             kind = self.dice.choice((Emit, Emit, KeepLogs))
             first = offsets[kind]
             offsets[kind] += self.dice.randint(1, 3)

@@ -16,7 +16,6 @@ PROFILED = (
     "bodies-not-verified",
     "commit-beyond-vouched",
     "commit-of-an-earlier-term",
-    "copied-bodies-collected",
     "corrections-are-time",
     "damage-is-cut",
     "handled-moments-missed",
