@@ -68,6 +68,16 @@ def unpack_live_list(frame: bytes) -> list[Stored]:
         raise StorageDamaged(f"the list of live bodies is damaged: {error}") from error
 
 
+def owed_bodies(frame: bytes) -> int:
+    """How many bodies any frame lists, less those that it carries. A whole backup sums to 0."""
+    if is_live_list(frame):
+        return (len(frame) - PREFIX_BYTES) // REFERENCE.size
+    count, end = 0, PREFIX_BYTES
+    while is_bodies(frame) and end + REFERENCE.size <= len(frame):
+        count, end = count + 1, end + REFERENCE.size + REFERENCE.unpack_from(frame, end)[1]
+    return -count
+
+
 def pack_bodies(bodies: Iterable[tuple[Stored, bytes]]) -> Iterator[bytes]:
     """The frames that carry *bodies*. It takes no more of them than the next frame needs."""
     parts: list[bytes] = []

@@ -13,6 +13,7 @@ QuorateError
 ├── EventsLost              events that the reader has not received are no longer kept
 ├── StorageError            the data directory cannot be used
 │   ├── StorageDamaged      a file is damaged
+│   ├── BackupIncomplete    a backup was saved, but lacks bodies that no member has
 │   └── StorageMismatch     the directory belongs to another node, cluster or version
 ├── WireError               a peer violated the protocol
 ├── BrokenPromise           an invariant was violated; the node stops
@@ -100,6 +101,10 @@ class StorageError(QuorateError):
 
 class StorageDamaged(StorageError):
     """A file is damaged. The message says which file, where, and how to repair it."""
+
+
+class BackupIncomplete(StorageError):
+    """A backup was saved and can be restored, but lacks bodies that were damaged."""
 
 
 class StorageMismatch(StorageError):

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import NamedTuple
 
-from quorate.cluster.errors import QuorateError, StorageError
+from quorate.cluster.errors import BackupIncomplete, QuorateError, StorageError
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
 from quorate.gateway.schema import timestamps
@@ -87,10 +87,14 @@ class RegularBackups:
         made_ms = wall_ms()
         stamp = re.sub("[-:]", "", timestamps.written(made_ms) or "")
         path = self._settings.directory / f"{self._prefix}{stamp}{SUFFIX}"
-        async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
-            size = await copies.save(copy.parts(), path)
+        try:
+            async with self._replica.copy(timeout_seconds=LEADER_SECONDS) as copy:
+                size = await copies.save(copy.parts(), path)
+        except BackupIncomplete as error:  # Another try would not be better.
+            _log.error("saved %s: %s", path, error)
+        else:
+            _log.info("saved a backup as %s (%d bytes)", path, size)
         self._newest_ms = made_ms
-        _log.info("saved a backup as %s (%d bytes)", path, size)
         await asyncio.to_thread(self._delete_oldest)
 
     def _look(self) -> None:

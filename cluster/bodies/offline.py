@@ -26,10 +26,6 @@ _SPOOLED_BYTES = 16 * 1024 * 1024
 class OfflineBodies(Bodies, ABC):
     """A query for a missing body raises `StorageDamaged`. A snapshot leaves it out."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.missing = 0  # How many bodies are known to be damaged or missing.
-
     def get(self, stored: Stored) -> bytes:
         content = self.unwritten(stored)
         if content is None:
@@ -54,9 +50,7 @@ class DirectoryBodies(OfflineBodies):
         self._packs = PackReader(files)
 
     def _read(self, stored: Stored) -> bytes | None:
-        content = self._packs.read([stored]).get(stored)
-        self.missing += content is None
-        return content
+        return self._packs.read([stored]).get(stored)
 
 
 class BackupBodies(OfflineBodies):
@@ -65,15 +59,12 @@ class BackupBodies(OfflineBodies):
     def __init__(self, path: Path | None) -> None:
         super().__init__()
         self.offsets: dict[Stored, int] = {}
+        self.missing = 0  # How many bodies the backup lists, but does not carry.
         self._is_copy = path is None
         self._file: IO[bytes] = (
             path.open("rb") if path else tempfile.SpooledTemporaryFile(_SPOOLED_BYTES)  # noqa: SIM115
         )
         weakref.finalize(self, self._file.close)
-
-    def expect(self, frame: bytes) -> None:
-        """Count the bodies in a frame of the live list as missing, until they are noted."""
-        self.missing += (len(frame) - body_frames.PREFIX_BYTES) // body_frames.REFERENCE.size
 
     def note(self, frame: bytes, offset: int) -> None:
         """Check and remember a frame of bodies, which begins at *offset* of the backup."""
@@ -82,7 +73,6 @@ class BackupBodies(OfflineBodies):
             self._file.write(frame)
         offset += body_frames.PREFIX_BYTES
         for stored, _ in body_frames.unpack_bodies(frame):
-            self.missing -= stored not in self.offsets
             self.offsets[stored] = offset + body_frames.REFERENCE.size
             offset = self.offsets[stored] + stored.size
 

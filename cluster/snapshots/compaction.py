@@ -88,6 +88,7 @@ class Snapshots:
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
         self._is_stopped = False
+        self._has_compared = False  # Whether it has looked for packs that went while it was down.
         self._pace = Pace()
         self._turns = SnapshotTurns(driver)
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -155,6 +156,9 @@ class Snapshots:
         self.scrubber.look()
         if self._machine.version >= STORED_FROM:
             self._eraser.look()
+        if not self._has_compared and self._engine.leader is not None:
+            self._has_compared = True  # The node has joined its peers, from which it can fetch.
+            self.collect()
         if self._has_leftovers:
             self._has_leftovers = False
             self.run(self._drop_older())

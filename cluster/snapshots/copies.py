@@ -21,7 +21,7 @@ from quorate.cluster import body_frames
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import batches
 from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore
-from quorate.cluster.errors import StorageDamaged, StorageError
+from quorate.cluster.errors import BackupIncomplete, StorageDamaged, StorageError
 from quorate.cluster.raft.storage import Draft, open_draft
 from quorate.cluster.snapshots.file import (
     END,
@@ -180,7 +180,8 @@ async def save(parts: AsyncIterator[bytes], target: Path | Pipe) -> int:
     arrive, so after an error it may have got a part of the backup.
 
     Raises:
-        StorageDamaged: the backup is damaged or incomplete.
+        BackupIncomplete: the backup was saved, but lacks bodies.
+        StorageDamaged: the backup is damaged or cut short.
         StorageError: the file cannot be written, for example because the disk is full.
     """
     loop, size = asyncio.get_running_loop(), 0
@@ -197,7 +198,17 @@ async def save(parts: AsyncIterator[bytes], target: Path | Pipe) -> int:
         # after a cancellation.
         await loop.run_in_executor(thread, file.discard)
         thread.shutdown(wait=False)
+    check_bodies(file.missing_bodies)
     return size
+
+
+def check_bodies(missing: int) -> None:
+    """Raise `BackupIncomplete` if a backup lacks any bodies."""
+    if missing:
+        raise BackupIncomplete(
+            f"the backup can be restored, but the data or results of some tasks were damaged when "
+            f"it was made (missing bodies: {missing:,}). Keep your older backups"
+        )
 
 
 class _BackupFile:
@@ -208,6 +219,7 @@ class _BackupFile:
         self._name = target.name if isinstance(target, Pipe) else str(target)
         self._reader = FrameReader()
         self._draft: Draft | None = None
+        self.missing_bodies = 0
 
     def open(self) -> None:
         if isinstance(self._target, Pipe):
@@ -219,8 +231,7 @@ class _BackupFile:
 
     def add(self, part: bytes) -> None:
         with _explained(self._name):
-            for _ in self._reader.feed(part):
-                pass
+            self.missing_bodies += sum(map(body_frames.owed_bodies, self._reader.feed(part)))
             if isinstance(self._target, Pipe):
                 self._target.write(part)
             else:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from quorate.cluster import body_frames, codec
-from quorate.cluster.bodies.offline import BackupBodies, OfflineBodies
+from quorate.cluster.bodies.offline import BackupBodies
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.raft import identity
@@ -43,9 +43,9 @@ class Backup(NamedTuple):
 
     @property
     def missing_bodies(self) -> int:
-        """How many bodies the file lacks. For a data directory: how many reads have failed."""
+        """How many bodies the file lacks."""
         bodies = self.machine.state.bodies
-        return bodies.missing if isinstance(bodies, OfflineBodies) else 0
+        return bodies.missing if isinstance(bodies, BackupBodies) else 0
 
 
 def read_backup(source: Path | BinaryIO) -> Backup:
@@ -82,10 +82,9 @@ def _without_bodies(contents: Iterator[bytes], bodies: BackupBodies) -> Iterator
     offset = len(file.MAGIC)
     for content in contents:
         offset += file.FRAME_HEADER_BYTES
+        bodies.missing += body_frames.owed_bodies(content)
         if body_frames.is_bodies(content):
             bodies.note(content, offset)
-        elif body_frames.is_live_list(content):
-            bodies.expect(content)
         else:
             yield content
         offset += len(content)

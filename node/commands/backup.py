@@ -54,7 +54,7 @@ def backup(*, file: str, data: Path | None, url: str, patience: float, wants_jso
             echo(f"{data} has {_summary(stored)}", err=is_piped)
         said = f"{_name(target)}: {size:,} bytes"
         echo(as_json({"file": file, "bytes": size}) if wants_json else said, err=is_piped)
-        return 0 if stored is None else _status(stored)
+        return 0
 
     return with_client(url, patience, work)
 
@@ -87,15 +87,8 @@ def restore(*, file: str, data: Path | None, is_check: bool) -> int:
             f"{data} is ready for a node of the new cluster {cluster_id}. Start that node with"
             " this directory, and all other nodes with empty data directories"
         )
-    return _status(content)
-
-
-def _status(content: Backup) -> int:
-    if not content.missing_bodies:
-        return 0
-    lacked = f"{content.missing_bodies:,} bodies (data or results of tasks)"
-    echo(f"the backup lacks {lacked}, which were damaged when it was made", err=True)
-    return 1
+    copies.check_bodies(content.missing_bodies)
+    return 0
 
 
 async def _save(stored: Backup, target: Path | BinaryIO) -> int:

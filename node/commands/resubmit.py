@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.machine import StateMachine
@@ -37,6 +38,7 @@ from quorate.node.terminal import echo
 
 _SCHEDULED = "of schedules; `quorate schedules run` submits a schedule's task"
 _HIDDEN = "of queues for which the token is not valid"
+_DAMAGED = "whose data is damaged in this source"
 _CHILD = "with a parent; only the parent can create its children"
 _BEGUN = "with saved steps; with --repeat-steps, they start again from the first step"
 _DEPENDANT = "with a dependency that the cluster lacks; --finished also submits those that ended"
@@ -93,7 +95,7 @@ def resubmit(
     )
 
     async def work(client: Client) -> int:
-        selection = _Selection(client, repeats_steps=repeats_steps)
+        selection = _Selection(client, machine, repeats_steps=repeats_steps)
         async for lacked in selection.among(tasks):
             if not is_dry_run:
                 await _submit(client, machine, lacked)
@@ -103,7 +105,7 @@ def resubmit(
         done = "would be submitted" if is_dry_run else "submitted"
         said = f"{number_of_tasks(counts['new'])} {done}; the cluster already has {counts['had']:,}"
         echo(said, err=True)
-        for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DEPENDANT):
+        for reason in (_SCHEDULED, _HIDDEN, _CHILD, _BEGUN, _DAMAGED, _DEPENDANT):
             if counts[reason]:
                 echo(f"left out: {number_of_tasks(counts[reason])} {reason}", err=True)
         return 0
@@ -114,9 +116,10 @@ def resubmit(
 class _Selection:
     """Finds the tasks that must be submitted, and counts the others by their reason."""
 
-    def __init__(self, client: Client, *, repeats_steps: bool) -> None:
+    def __init__(self, client: Client, machine: StateMachine, *, repeats_steps: bool) -> None:
         self.counts: Counter[str] = Counter()
         self._client = client
+        self._machine = machine
         self._repeats_steps = repeats_steps
         self._exists: dict[str, bool] = {}  # By id. The selected tasks count as existing.
 
@@ -151,6 +154,10 @@ class _Selection:
             return _CHILD
         if task.spec.has_steps and not self._repeats_steps:
             return _BEGUN
+        try:
+            self._machine.answer(GetTask(task.id))
+        except StorageDamaged:
+            return _DAMAGED
         return "new" if all(self._exists[each] for each in _dependencies(task)) else _DEPENDANT
 
 

@@ -5,7 +5,8 @@ import random
 
 import pytest
 
-from quorate.cluster.errors import BodyUnavailable
+from quorate.cluster.errors import BackupIncomplete, BodyUnavailable
+from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.new_task import NewTask, Policy
@@ -128,7 +129,10 @@ async def test_bodies_that_nobody_has_block_neither_other_tasks_nor_backups(clus
     await until(lambda: node.usage().missing_bodies == 3)
 
     assert await data_on(node, others) == others
-    backup = read_backup(io.BytesIO(await backup_of(node)))
+    with pytest.raises(BackupIncomplete, match="missing bodies: 3"):
+        async with node.copy() as copy:
+            await save(copy.parts(), nodes.data / "backup")
+    backup = read_backup(nodes.data / "backup")
     assert (data_in(backup, others), backup.missing_bodies) == (others, 3)
 
 
@@ -171,3 +175,14 @@ async def test_a_deleted_task_leaves_all_files_of_an_idle_node(cluster):
     await until(lambda: in_files(nodes.data / "node1") == others.keys())
 
     assert await data_on(node, others) == others
+
+
+async def test_a_node_notices_at_its_start_that_a_pack_has_gone(cluster):
+    nodes = await filled(cluster, 1)
+    await nodes.stop("node1")
+    min((nodes.data / "node1").glob("*.pack")).unlink()
+
+    node = await nodes.start("node1")
+
+    await until(lambda: node.usage().missing_bodies)
+    assert node.usage().missing_bodies == 3

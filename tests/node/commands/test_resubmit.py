@@ -4,6 +4,8 @@ import gzip
 import json
 
 from quorate import BlockingClient
+from quorate.cluster.body_frames import is_bodies
+from quorate.cluster.snapshots.file import FrameReader, frames
 from quorate.gateway.wire.ids import new_id
 from tests.runs_by_hand import child, run_next
 
@@ -76,3 +78,19 @@ def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cl
         assert client.task(last)["depends_on"] == [second, begun]
         assert client.signal(begun, "ok", b"yes", id="first")["duplicate"]
         assert [step["result"] for step in client.steps(begun)] == [b"yes"]
+
+
+def test_the_intact_tasks_of_a_backup_come_back(command_line, small_cluster, quorate_cluster):
+    queue, path = new_id(), command_line.directory / "b"
+    with BlockingClient(small_cluster[0]) as client:
+        _, small = (client.submit("t", data, queue=queue).id for data in ("x" * 1_000, "x"))
+        client.backup(path)
+    contents = [each for each in FrameReader().feed(path.read_bytes()) if not is_bodies(each)]
+    path.write_bytes(b"".join(frames(contents)))
+
+    checked = command_line.run("restore", "--check", "b")
+    done = command_line.run("resubmit", "b", "--queue", queue, "--url", quorate_cluster.url)
+
+    assert (checked.returncode, "missing bodies" in checked.stderr) == (1, True)
+    assert done.stdout == f"{small}\n"
+    assert "left out: 1 task whose data is damaged" in done.stderr
