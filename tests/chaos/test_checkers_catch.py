@@ -79,9 +79,9 @@ UNSEEN = {
         if bug.profile == "workflows" and name not in dict(CAUGHT)
     },
     **{
-        name: "the history does not record disk use"
+        name: "the history does not record disk use or large bodies"
         for name, bug in bugs().items()
-        if bug.profile == "small-quotas"
+        if bug.profile in ("small-quotas", "bodies", "restored-bodies")
     },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
