@@ -202,7 +202,7 @@ class Simulation:
         ]  # fmt: skip
         for probe in probes:
             probe.begin()
-        deadline = self.world.now + LIVENESS_SECONDS
+        deadline = self.cluster.network.busy_until() + LIVENESS_SECONDS
         while self.world.now < deadline and not self.world.is_halted:
             self._run_until(self.world.now + 0.2)
             if all(probe.is_satisfied for probe in probes if self._can_start(probe.nodes[0])):

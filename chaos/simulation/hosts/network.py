@@ -157,6 +157,11 @@ class Network:
         if self._listeners.get(listener.address) is listener:
             del self._listeners[listener.address]
 
+    def busy_until(self) -> float:
+        """When all data in flight has arrived. What a slow link has queued stays slow."""
+        ends = (end for each in self._connections if not each.is_over for end in each.ends)
+        return max([self.world.now, *(end.outgoing.busy_until for end in ends)])
+
     # These methods inject faults.
 
     def cut(self, directions: Iterable[tuple[str, str]]) -> None:

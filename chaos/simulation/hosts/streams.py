@@ -71,6 +71,11 @@ class Stream:
         """How many bytes wait in the writer's own buffer, because the kernels' buffers are full."""
         return max(0, self._bytes - SOCKET_BYTES)
 
+    @property
+    def busy_until(self) -> float:
+        """When the last item that was sent arrives, unless the link is blocked."""
+        return self._last_at
+
     def send(self, item: Item) -> None:
         """Send *item* after everything that was sent before."""
         network = self._network
