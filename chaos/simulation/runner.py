@@ -277,7 +277,8 @@ class Simulation:
             backup = archivist.process.start(archivist.back_up(node))
             while not (backup.done() or self.world.is_halted):
                 self._run_until(self.world.now + COMPARISON_SECONDS)
-            if backup.done() and backup.exception():
+            # A fault that restores a disk may stop its node some seconds after the healing.
+            if backup.done() and backup.exception() and node.replica is not None:
                 self.judge.broken(BACKED_UP, f"{node.name} sent none: {backup.exception()!r}")
 
     # Details.
