@@ -14,6 +14,8 @@ from typing import Any
 
 import pytest
 
+from tests.conftest import one_node
+
 STRESS = Path(__file__).with_name("stress_test.py")
 TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z")
 SECONDS_MAX = 60
@@ -27,11 +29,22 @@ SUBMIT = """curl -X POST http://localhost:5000/tasks \\
 
 
 @pytest.fixture
-def curl(small_cluster: list[str]) -> Curl:
+def curl(small_cluster):
+    return curl_for(small_cluster)
+
+
+@pytest.fixture
+def new_cluster(command_line):
+    """Its lists have no tasks and no workers of other tests."""
+    with one_node(command_line) as urls:
+        yield urls
+
+
+def curl_for(urls: list[str]) -> Curl:
     """Run one of the commands as a reader would paste it, against the test's cluster."""
     if shutil.which("curl") is None:
         pytest.skip("curl is not installed")
-    port = small_cluster[0].rpartition(":")[2]
+    port = urls[0].rpartition(":")[2]
 
     def run(command: str) -> Any:
         quiet = command.replace("curl ", "curl --silent --show-error ", 1)
@@ -65,7 +78,8 @@ def ended(curl: Curl, task_id: str) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-def test_the_readmes_commands_work_as_written(curl: Curl) -> None:
+def test_the_readmes_commands_work_as_written(new_cluster) -> None:
+    curl = curl_for(new_cluster)
     answer = curl(SUBMIT)
     assert answer["success"] is True
     task_id = answer["task_id"]
