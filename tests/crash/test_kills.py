@@ -26,6 +26,7 @@ DONE_SECONDS = 60.0
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600 + 10 * KILLS)
 async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
