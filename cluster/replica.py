@@ -44,6 +44,7 @@ from quorate.cluster.state_machine.events import Position
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import Traffic
+from quorate.cluster.topics.relay import Topics
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel
 
@@ -93,6 +94,7 @@ class Replica:
             lambda: self._engine.applied_index, driver.after_tick
         )
         self._watches = Watches(machine)
+        self.topics = Topics(driver)
         self._backlog = open_backlog(settings)
         self._sequencer = open_sequencer(
             settings,
@@ -496,6 +498,9 @@ class Replica:
         if channel is Channel.SNAPSHOT:
             self._snapshots.message(peer, content)
             return
+        if channel is Channel.TOPICS:
+            self.topics.message(peer, content)
+            return
         self._engine.note_clients(peer)
         match content:
             case ["propose" | "refuse", *_]:
@@ -521,6 +526,7 @@ class Replica:
         self._read_index.peer_disconnected(peer)
         self._sequencer.peer_disconnected(peer)
         self._membership_changes.peer_disconnected(peer)
+        self.topics.peer_disconnected(peer)
 
     def _open_snapshots(self, host: Host, recovered: Recovered) -> Snapshots:
         return Snapshots(

@@ -19,6 +19,7 @@ from quorate.chaos.simulation.faults.generators import (
     kill,
 )
 from quorate.chaos.simulation.hosts.clock import Dice, dice
+from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
 from quorate.chaos.simulation.workload_profiles import (
     DRAWN,
     LARGE_BODIES,
@@ -67,6 +68,8 @@ class Plan:
     stewards: int = 0  # Queue administrators. Older plan files do not have this field.
     deadly: float = 0.0  # The share of tasks that kill every worker that runs them.
     late_killers: int = 0  # Tasks that kill their workers after they have run alone for a minute.
+    broadcasters: int = 0  # Clients that flood topics, and subscribe to them.
+    bytes_per_second: float = BYTES_PER_SECOND  # The speed of a healthy link.
     deployers: int = 0  # Clients that declare and prune limits, queues and schedules.
     # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.
     disk_quotas: tuple[int, ...] = ()

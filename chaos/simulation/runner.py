@@ -30,6 +30,7 @@ from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.step_worker import StepWorker
+from quorate.chaos.simulation.clients.topics import Broadcaster
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.clients.workflow_user import WorkflowUser
 from quorate.chaos.simulation.evidence import evidence_of
@@ -293,6 +294,7 @@ class Simulation:
             (ScheduleAdmin, plan.schedulers),
             (LimitAdmin, plan.limiters),
             (Deployer, plan.deployers),
+            (Broadcaster, plan.broadcasters),
             (Emitter, plan.emitters),
             (Follower, plan.followers),
             (WorkflowUser, plan.workflow_users),
@@ -312,6 +314,8 @@ class Simulation:
         client.pause_seconds = plan.pause_seconds
         client.chosen_retries = plan.chosen_retries
         client.body_bytes = plan.body_bytes
+        if kind is Broadcaster:
+            client.on_broken = self.judge.broken
         if kind is Archivist:
             client.on_backup = self.cluster.bodies.backed_up
         if kind is Submitter:

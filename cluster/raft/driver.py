@@ -221,7 +221,7 @@ class Driver:
         if self.disks.is_waiting:
             self.disks.hold(connection, channel, content)
             return
-        if channel in (Channel.REPLICA, Channel.SNAPSHOT):
+        if channel in (Channel.REPLICA, Channel.SNAPSHOT, Channel.TOPICS):
             self._hooks.peer_message(connection.peer, channel, content)
             return
         if channel is not Channel.RAFT or not isinstance(content, list):

@@ -34,6 +34,7 @@ class Channel(IntEnum):
     PING = 3  # A heartbeat with the sender's wall clock.
     # Reports about the members' disks. They are sent only to nodes whose version understands them.
     DISKS = 6
+    TOPICS = 7  # Published messages. They too are sent only to nodes that understand them.
 
 
 _CHANNELS = {int(channel): channel for channel in Channel}  # Faster than calling `Channel`.

@@ -19,6 +19,7 @@ from quorate.chaos.simulation.bugs import (
     replica,
     retries,
     schedules,
+    topics,
     workflows,
 )
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
@@ -37,6 +38,7 @@ SOURCES = (  # Importing these modules fills the catalogue.
     queues,
     retries,
     schedules,
+    topics,
     workflows,
 )
 

@@ -33,7 +33,7 @@ class Cluster:
         self.world = world
         self.plan = plan
         self.network = Network(
-            world, dice(plan.seed, "network"), Link(plan.latency, split=plan.split)
+            world, dice(plan.seed, "network"), Link(plan.latency, plan.bytes_per_second, plan.split)
         )
         self.judge = Judge(world, self.network)
         self.bodies = BodyPromises(self.judge, plan)

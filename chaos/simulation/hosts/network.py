@@ -18,6 +18,7 @@ from quorate.chaos.simulation.hosts.streams import Closing, Connection, End, Ope
 
 # After a link is unblocked, TCP retransmits the delayed data within this time (RFC 6298).
 RETRANSMIT_SECONDS = 0.5
+BYTES_PER_SECOND = 125_000_000.0
 
 Observer = Callable[[str, str, float, bytes], None]  # Source, target, time sent, content.
 
@@ -26,7 +27,7 @@ class Link(NamedTuple):
     """The network conditions from one host to another."""
 
     latency: tuple[float, float] = (0.0002, 0.002)  # In seconds, random for each packet.
-    bytes_per_second: float = 125_000_000.0
+    bytes_per_second: float = BYTES_PER_SECOND
     split: float = 0.0  # The probability that a write arrives in two pieces.
 
 

@@ -1,0 +1,1 @@
+"""Topics: messages to all present subscribers, outside the log and the state."""
