@@ -146,7 +146,8 @@ def _without_words(path: str) -> str:
     suffix = suffix.replace("}", ":[^/]+}")  # By default, a name could not contain braces.
     ends = dict.fromkeys(each.path.removeprefix(prefix) for each in ROUTES)
     words = "|".join(end for end in ends if re.fullmatch(r"[\w-]+", end))
-    return f"{prefix}{{{name}:(?!(?:{words})$)[^{{}}/]+}}{suffix}" if name and words else path
+    pattern = f":(?!(?:{words})$)[^{{}}/]+" if words else ""
+    return f"{prefix}{{{name}{pattern}}}{suffix}" if name else path
 
 
 def _bound(handler: Handler, roles: Roles) -> HttpHandler:

@@ -42,6 +42,10 @@ if TYPE_CHECKING:
         TaskUnknown,
     )
     from quorate.gateway.client.handles import Handle
+    from quorate.gateway.client.store import BlockingBucket as BlockingBucket
+    from quorate.gateway.client.store import Bucket as Bucket
+    from quorate.gateway.client.store import Entry as Entry
+    from quorate.gateway.client.store import Written as Written
     from quorate.gateway.client.submissions import Submission
     from quorate.node.worker.context import Context, GiveUp
     from quorate.node.worker.middleware import middleware as middleware
@@ -101,9 +105,12 @@ __all__ = [
 
 _NODE = frozenset({"Context", "GiveUp", "Handler", "WorkerSettings", "schedule", "task"})
 # Names that neither `quorate.node` nor `quorate.gateway` lists. `__all__` leaves out `resource`,
-# `middleware` and `Queue`, because `from quorate import *` would replace what a program has
-# imported under these names, such as `queue.Queue`.
+# `middleware`, `Queue` and those of the store, because `from quorate import *` would replace what a
+# program has imported under these names, such as `queue.Queue`.
 _HOMES = {
+    **dict.fromkeys(
+        ("BlockingBucket", "Bucket", "Entry", "Written"), "quorate.gateway.client.store"
+    ),
     "Queue": "quorate.gateway.client.declarations",
     "Resource": "quorate.node.worker.resources",
     "ResourceFailed": "quorate.cluster.errors",

@@ -65,6 +65,7 @@ SEAMS_OF_TIME = {
     "node/worker/context.py": "names the type of a schedule's moment",
     "gateway/wire/ids.py": "a UUIDv7 begins with the time when it was made",
     "gateway/client/sendable.py": "names the types for type checkers",
+    "gateway/client/store.py": "an entry has the date of its expiry; reads no clock",
     "gateway/client/threads.py": "timers must run in tests that freeze the time",
     "gateway/schema/timestamps.py": "formats and parses timestamps; reads no clock",
     "node/local/demo.py": "prints how many seconds each step took",

@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.owners.part import OWNERS
 from quorate.cluster.state_machine.parts import Parts
 from quorate.cluster.state_machine.schedules.part import SCHEDULES
 from quorate.cluster.state_machine.scheduling.part import QUEUES, SCHEDULER, WORKERS
+from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.submission_parts import (
     IDEMPOTENCY_KEYS,
@@ -32,6 +33,7 @@ PARTS = Parts(
     TASKS,
     EVENTS,
     WORKERS,
+    STORE,  # It decides whether a value is evicted before a task. No released version has it.
     EVICTION,
     OPERATIONS,
     IDEMPOTENCY_KEYS,

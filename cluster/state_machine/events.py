@@ -55,6 +55,8 @@ def values_of_event(event: Event) -> tuple[Any, ...]:
     return event[:-1] if event.schedule is not None else event[:-2]
 
 
+# In these events of the store, `queue` is the bucket and `error` is the key.
+KEY_EVENT_KINDS: Final = ("key_stored", "key_deleted", "key_expired", "key_evicted")
 EVENT_KINDS: Final = (
     "submitted", "ready", "leased", "released", "retrying", "snoozed", "progress",
     "cancel_requested", "completed", "failed", "cancelled", "expired", "removed",
@@ -67,4 +69,5 @@ EVENT_KINDS: Final = (
     "owners_changed",
     "cluster_changed", "output",
     "blocked", "step", "restarted", "scheduled",
+    *KEY_EVENT_KINDS,
 )  # fmt: skip

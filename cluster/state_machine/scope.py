@@ -101,6 +101,11 @@ class _OfQueue(Protocol):
     def queue(self) -> str | None: ...
 
 
+class _OfBucket(Protocol):
+    @property
+    def bucket(self) -> str: ...
+
+
 class _OfTask(Protocol):
     @property
     def task_id(self) -> str: ...
@@ -132,6 +137,11 @@ def no_queue(_request: object) -> Scope:
 def of_queue(request: _OfQueue) -> Scope:
     """The scope of what names a `queue`."""
     return (UsesQueue(request.queue),)
+
+
+def of_bucket(request: _OfBucket) -> Scope:
+    """The scope of what names a `bucket` of the store. A token's queues are its buckets too."""
+    return (UsesQueue(request.bucket),)
 
 
 def of_task(request: _OfTask) -> Scope:

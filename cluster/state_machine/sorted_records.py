@@ -37,6 +37,14 @@ class Ordered(Generic[R]):
         for block in self._blocks:
             yield from block
 
+    def get(self, key: Any) -> R | None:
+        """The record with *key*, if there is one."""
+        if not self._blocks:
+            return None
+        block = self._blocks[self._block_of(key)]
+        at = bisect_left(block, key, key=self._key)
+        return block[at] if at < len(block) and self._key(block[at]) == key else None
+
     def before(self, bound: Any) -> Iterator[R]:
         """The records with keys below *bound*, descending.
 

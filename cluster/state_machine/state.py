@@ -107,7 +107,7 @@ class State:
         self.heartbeat_ms = heartbeat_ms
         self.memory_bytes_max = UNBOUNDED_BYTES
         self.bytes_used = 0  # As `records/sizes.py` estimates it. `memory/quota.py` limits it.
-        self.bytes_ended = 0  # The part of `bytes_used` that ended tasks take.
+        self.bytes_ended = 0  # The part of `bytes_used` that ended tasks and evictable values take.
         self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
         # Who sent the command that is being applied, if it is wrapped in `Signed`.

@@ -60,6 +60,7 @@ Version 4:
   ahead of wall time (`calendar.py`).
 - Runs can emit values and keep their logs with the task (`output/`).
 - After the clocks were set back, schedules restart in the order of their names.
+- The store keeps values by bucket and key (`store/`).
 - A task can name the task whose handler submitted it (`Extras.origin`).
 - A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`), and can
   pause one of the task's limits until then (`flow_control/pauses.py`).

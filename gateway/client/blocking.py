@@ -31,6 +31,7 @@ from quorate.gateway.client.following import OnGap, OnRestart, OnRewind
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
+from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 
 if TYPE_CHECKING:
@@ -195,7 +196,12 @@ class BlockingClient(BlockingSchedules):
         """Return a handle for a task that was submitted earlier, as `Client.handle` does."""
         return self._wrap(Handle(self._original, task_id, returns=getattr(task, "returns", None)))
 
+    def bucket(self, name: str) -> BlockingBucket:
+        """Return a bucket of the store, as `Client.bucket` does."""
+        return BlockingBucket(self._original.bucket(name), self._portal, self)
+
     call = blocking(Client.call)
+    buckets = blocking(Client.buckets)
     task = blocking(Client.task)
     tasks = iterating(Client.tasks)
     tasks_page = blocking(Client.tasks_page)

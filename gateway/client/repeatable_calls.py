@@ -12,7 +12,7 @@ READS = frozenset({
     "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
-    "steps", "watch_task", "worker", "workers",
+    "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
@@ -23,6 +23,7 @@ _ALWAYS = READS | {
 }  # fmt: skip
 _IF_NAMED = (
     "cancel_tasks", "delete_tasks", "register", "retry_tasks", "run_schedule", "signal", "submit",
+    "clear_bucket", "delete_key", "put_key",
 )  # fmt: skip
 _RETRY_SAFETY = {
     **dict.fromkeys(_ALWAYS, RetrySafety.ALWAYS),

@@ -1,4 +1,4 @@
-"""Notify callers that wait for a task or worker.
+"""Notify callers that wait for a task, a worker or a key of the store.
 
 The replica passes its events to `Notifier`, which serves all callers. Each caller waits on a
 `Wakeup`, and reads the state again when it is woken, so a spurious wake-up costs only one read. If
@@ -10,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from itertools import groupby
 from operator import attrgetter
 from typing import Protocol, TypeVar
 
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.events import EVENT_KINDS, Event
+from quorate.cluster.state_machine.events import EVENT_KINDS, KEY_EVENT_KINDS, Event
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.gateway.server.evictions import Evictions
@@ -83,11 +83,12 @@ S = TypeVar("S", bound=Subscriber)
 
 
 class Notifier:
-    """The subscribers, by task id and by worker id."""
+    """The subscribers, by task id, by worker id, and by bucket and key."""
 
     def __init__(self) -> None:
         self._by_task: dict[str, list[Subscriber]] = {}
         self._by_worker: dict[str, list[Subscriber]] = {}
+        self._by_key: dict[str, list[Subscriber]] = {}
         self._is_closed = False
         self.event_counts = Counter(dict.fromkeys(EVENT_KINDS, 0))  # By kind.
         self.flows: Counter[tuple[str | None, str]] = Counter()  # Event counts by queue and kind.
@@ -105,10 +106,10 @@ class Notifier:
             await asyncio.Event().wait()
 
     def dispatch(self, *events: Event) -> None:
-        """Count the events, and pass each to the subscribers of its task and of its worker."""
+        """Count the events, and pass each to the subscribers of its task, worker or key."""
         self._count(events)
-        by_task, by_worker = self._by_task, self._by_worker
-        if not by_task and not by_worker:
+        by_task, by_worker, by_key = self._by_task, self._by_worker, self._by_key
+        if not by_task and not by_worker and not by_key:
             return
         try:
             for event in events:
@@ -118,13 +119,20 @@ class Notifier:
                 if event.worker_id in by_worker:
                     for subscriber in by_worker[event.worker_id]:
                         subscriber.on_event(event)
+                if by_key and event.kind in KEY_EVENT_KINDS:
+                    for subscriber in by_key.get(f"{event.queue}/{event.error}", ()):
+                        subscriber.on_event(event)
         except Exception as error:  # noqa: BLE001 - A subscriber's bug must not stop the node.
             _log.error("an event subscriber failed", exc_info=error)
             self.missed()
 
     def missed(self) -> None:
         """Make all subscribers check the state, because they may have missed events."""
-        for subscribers in (*self._by_task.values(), *self._by_worker.values()):
+        for subscribers in (
+            *self._by_task.values(),
+            *self._by_worker.values(),
+            *self._by_key.values(),
+        ):
             for subscriber in subscribers:
                 subscriber.wake()
 
@@ -164,33 +172,45 @@ class Notifier:
 
     def task_ending(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for when the task ends or is removed."""
-        return self._subscribed(self._by_task, task_id, Wakeup(_is_ending))
+        return self._subscribed(self._by_task, (task_id,), Wakeup(_is_ending))
 
     def task_changing(self, task_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for every event of the task."""
-        return self._subscribed(self._by_task, task_id, Wakeup(lambda _event: True))
+        return self._subscribed(self._by_task, (task_id,), Wakeup(lambda _event: True))
+
+    def keys_changing(self, bucket: str, keys: Iterable[str]) -> AbstractContextManager[Wakeup]:
+        """Yield a `Wakeup` for every change of these keys of the store."""
+        paths = [f"{bucket}/{key}" for key in keys]
+        return self._subscribed(self._by_key, paths, Wakeup(lambda _event: True))
+
+    @property
+    def watched_keys(self) -> int:
+        """For how many keys of the store somebody waits."""
+        return len(self._by_key)
 
     def worker_leasing(self, worker_id: str) -> AbstractContextManager[Wakeup]:
         """Yield a `Wakeup` for when the worker gets a lease or its session changes."""
-        return self._subscribed(self._by_worker, worker_id, Wakeup(_is_leasing))
+        return self._subscribed(self._by_worker, (worker_id,), Wakeup(_is_leasing))
 
     def subscribed(self, worker_id: str, subscriber: S) -> AbstractContextManager[S]:
         """Send the events of the worker and of its tasks to *subscriber* until the context ends."""
-        return self._subscribed(self._by_worker, worker_id, subscriber)
+        return self._subscribed(self._by_worker, (worker_id,), subscriber)
 
     @contextmanager
     def _subscribed(
-        self, subscribers: dict[str, list[Subscriber]], key: str, subscriber: S
+        self, subscribers: dict[str, list[Subscriber]], keys: Collection[str], subscriber: S
     ) -> Iterator[S]:
-        subscribers.setdefault(key, []).append(subscriber)
+        for key in keys:
+            subscribers.setdefault(key, []).append(subscriber)
         if self._is_closed:
             subscriber.wake()
         try:
             yield subscriber
         finally:
-            subscribers[key].remove(subscriber)
-            if not subscribers[key]:
-                del subscribers[key]
+            for key in keys:
+                subscribers[key].remove(subscriber)
+                if not subscribers[key]:
+                    del subscribers[key]
 
 
 def _is_ending(event: Event) -> bool:

@@ -19,7 +19,7 @@ from aiohttp import web
 from quorate.cluster.errors import EventsLost
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.events import EVENT_KINDS, Event, Position
+from quorate.cluster.state_machine.events import EVENT_KINDS, KEY_EVENT_KINDS, Event, Position
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.roles import READ
@@ -65,7 +65,7 @@ def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
 
     `time` is cluster time, in milliseconds.
     """
-    is_step = happened.kind == "step"
+    is_step, is_key = happened.kind == "step", happened.kind in KEY_EVENT_KINDS
     return {
         "position": positions.written(happened.position, cluster_prefix),
         "index": happened.index,
@@ -78,8 +78,9 @@ def event(happened: Event, cluster_prefix: str) -> dict[str, object]:
         "worker_id": happened.worker_id,
         "lease_token": happened.lease_token,
         "attempt": happened.attempt,
-        "error": None if is_step else happened.error,
+        "error": None if is_step or is_key else happened.error,
         "step": happened.error if is_step else None,
+        "key": happened.error if is_key else None,
         "node": happened.node,
         "schedule": happened.schedule,
         "by": happened.by,

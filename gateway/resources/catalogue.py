@@ -15,6 +15,7 @@ from quorate.gateway.resources import (
     schedules,
     searches,
     steps,
+    store,
     task_types,
     tasks,
     workers,
@@ -33,6 +34,7 @@ RESOURCES = (
     task_types.resource,
     operations.resource,
     schedules.resource,
+    store.resource,
     workers.resource,
     cluster.resource,
 )

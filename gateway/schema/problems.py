@@ -54,6 +54,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "operation_unknown": ProblemType(404, "Operation not found"),
     "schedule_unknown": ProblemType(404, "Schedule not found"),
     "limit_unknown": ProblemType(404, "Limit not found"),
+    "key_unknown": ProblemType(404, "Key not found"),
     "method_not_allowed": ProblemType(405, "Method not allowed"),
     "not_acceptable": ProblemType(406, "No supported format matches the Accept header"),
     "request_timeout": ProblemType(408, "The request body did not arrive in time"),

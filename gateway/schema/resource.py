@@ -91,14 +91,14 @@ def path_id(code: str) -> PathParameter:
     return PathParameter(field_types.uuid.schema, read)
 
 
-def path_name(check: field_types.Check[str]) -> PathParameter:
-    """A name that passes *check*. Any other gets a 422 error."""
+def path_name(check: field_types.Check[str], field: str = "name") -> PathParameter:
+    """A name that passes *check*. Any other gets a 422 error for *field*."""
 
     def read(written: str) -> str:
         try:
             return check(written)
         except Invalid as error:
-            raise invalid([FieldError("name", message) for _, message in error.errors]) from None
+            raise invalid([FieldError(field, message) for _, message in error.errors]) from None
 
     return PathParameter(check.schema, read)
 
@@ -233,6 +233,7 @@ class Resource:
         roles: Roles,
         scope: QueueScope,
         query: QueryParser[T] = NO_QUERY,
+        inner_key: PathParameter | None = None,
         statuses: Sequence[int] = (200,),
         problems: Sequence[str] = (),
         events: StreamHandler | None = None,
@@ -252,6 +253,7 @@ class Resource:
                 scope=scope,
                 retry=RetrySafety.ALWAYS,
                 query=query,
+                inner_key=inner_key,
                 statuses=statuses,
                 problems=problems,
                 events=events,

@@ -28,7 +28,18 @@ PAGE_ENTRIES = 200
 INDEX_MAX = (1 << 63) - 1
 LOOK_EVERY_SECONDS = 0.2  # The interval at which `monitor` asks for new entries.
 SHOWN_KEYS = 3  # How many example names `keys` prints for each kind of record.
-TOLD = ("task_id", "step", "queue", "worker_id", "attempt", "lease_token", "node", "error", "by")
+TOLD = (
+    "task_id",
+    "step",
+    "queue",
+    "key",
+    "worker_id",
+    "attempt",
+    "lease_token",
+    "node",
+    "error",
+    "by",
+)
 UNTOLD = ("op", "origin", "namespace", "content_type", "policy")  # `monitor` omits these fields.
 KIND_WIDTH = 16  # Length of the longest event kind.
 

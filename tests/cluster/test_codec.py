@@ -66,6 +66,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -201,6 +202,9 @@ WRITTEN = {
     Submit((), ("a*",)): "93019091a2612a",
     SubmitEach((), ("a*",)): "93269091a2612a",
     SetKeyRetention(1_000): "9227cd03e8",
+    PutKey("b", "k", b"v", "j", "i", 5, if_version=7): "9a32a162a16bc40176a16aa16905c2c207",
+    DeleteKey("b", "k", "i", 7): "9533a162a16ba16907",
+    ClearBucket("b", "i"): "9334a162a169",
     SetDiskQuota("n", 1_000): "9331a16ecd03e8",
     Emit("a", 1, 2, (b"v",)): "9629a161010291c40176a764656661756c74",
     KeepLogs("a", 1, 2, (b"v",)): "962aa161010291c40176a764656661756c74",

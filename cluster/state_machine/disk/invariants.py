@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.disk_use import HistoryKey
+from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.streams import bodies_size
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
@@ -14,7 +15,8 @@ from quorate.cluster.state_machine.state import State
 
 def check(state: State) -> Iterator[str]:
     """The counts and the histories match the bodies that the tasks refer to."""
-    used = 0
+    store = state.of(Store)
+    used = store.kept.stored + store.evictable.stored
     ended: dict[HistoryKey, list[Task]] = {}
     for task in state.all_tasks():
         if task.run is not None and not _is_counted(task.run):
@@ -30,7 +32,9 @@ def check(state: State) -> Iterator[str]:
     ]
     expected = {
         "bytes_used": used + sum([size for size, _ in shared]),
-        "bytes_ended": sum(sizes.values()) + sum([size for size, users in shared if not users]),
+        "bytes_ended": store.evictable.stored
+        + sum(sizes.values())
+        + sum([size for size, users in shared if not users]),
         "history_bytes": sum(sizes.values()),
         "history_tasks": sum(map(len, ended.values())),
     }

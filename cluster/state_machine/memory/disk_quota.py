@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State
 
@@ -75,6 +76,8 @@ def next_evicted(state: State, oldest: Task) -> Task | None:
     ended = 0
     for namespace in state.namespaces.values():
         ended += sum([n for status, n in namespace.tally.by_status.items() if status.is_final])
-    memory = state.bytes_ended // ended  # The average of a task.
-    rest = need_of(memory * (ended - disk.history_tasks), disk.bytes_ended - disk.history_bytes)
+    values = state.of(Store).evictable
+    memory = (state.bytes_ended - values.memory) // ended  # The average of a task.
+    stored = disk.bytes_ended - values.stored - disk.history_bytes
+    rest = need_of(memory * (ended - disk.history_tasks), stored)
     return oldest if rest > need_of(memory * largest.count, largest.size) else largest.tasks.first

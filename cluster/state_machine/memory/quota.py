@@ -21,6 +21,7 @@ from quorate.cluster.state_machine.new_task import NewTask, TaskSpec
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.state import State
 
@@ -168,11 +169,16 @@ def is_memory_short(state: State) -> bool:
     return state.bytes_used > state.memory_bytes_max // _PARTS * _PARTS_KEPT
 
 
+def is_disk_short(state: State) -> bool:
+    """Whether ended tasks must be evicted to free disk space."""
+    return disk_quota.used(state) > state.disk.room // _PARTS * _PARTS_KEPT
+
+
 def next_evicted(state: State) -> Task | None:
     """The next task to evict, or None if memory and disk are within the eviction threshold."""
     if is_memory_short(state):
         return _oldest(state)
-    if disk_quota.used(state) <= state.disk.room // _PARTS * _PARTS_KEPT:
+    if not is_disk_short(state):
         return None
     oldest = _oldest(state)
     return None if oldest is None else disk_quota.next_evicted(state, oldest)
@@ -247,7 +253,8 @@ def bytes_ended(state: State) -> int:
     """The expected value of `state.bytes_ended`, from a full scan."""
     tasks = [sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final]
     shared = state.workflows.shared.values()
-    return sum(tasks) + sum([sizes.shared_bytes(each) for each in shared if not each.unfinished])
+    outcomes = [sizes.shared_bytes(each) for each in shared if not each.unfinished]
+    return sum(tasks) + sum(outcomes) + state.of(Store).evictable.memory
 
 
 def bytes_used(state: State) -> int:

@@ -9,7 +9,8 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records import sizes
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.store import Store
+from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timeout, by_timer
 from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
 
@@ -72,7 +73,7 @@ def next_eviction_ms(state: State) -> int | None:
 def evict(state: State) -> bool:
     """Remove an ended task because the memory or the disk is nearly full."""
     task = quota.next_evicted(state)
-    if task is None:
+    if task is None or (state.of(Store).evictable.count > 0 and is_dead_letter(task)):
         return False
     why = "evicted" if quota.is_memory_short(state) else disk_quota.EVICTED
     transitions.remove(state, task, why=why)

@@ -192,7 +192,17 @@ def test_a_timeline_tells_its_entries_errors():
 
 
 def test_every_kind_of_event_about_a_task_is_told_or_left_out():
-    others = ("schedule_", "queue_", "limit_", "worker_", "leader_", "node_", "cluster_", "owners_")
+    others = (
+        "schedule_",
+        "queue_",
+        "limit_",
+        "key_",
+        "worker_",
+        "leader_",
+        "node_",
+        "cluster_",
+        "owners_",
+    )
     about_tasks = {kind for kind in EVENT_KINDS if not kind.startswith(others)}
     told = {
         kind

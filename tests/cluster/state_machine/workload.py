@@ -70,6 +70,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers, WorkerLeases
 from quorate.cluster.state_machine.scheduling.workers import CODE_VERSIONS_FROM
+from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -108,7 +109,11 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
         if index == count // 3:  # The rest of the log can have every command.
             commands.append(RaiseVersion(VERSIONS[-1]))
         if index == count - count // 10:  # Tasks then take all the disk space that they may.
+            surplus = bytes(disk_quota.used(machine.state))
+            commands.append(PutKey("cache", "evicted", surplus, "json", is_evictable=True))
             commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
+        if index > count - count // 5:
+            commands += store_writes(index, machine)
         if index == count // 2 + 20:  # Whatever the seed, the memory becomes full.
             commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
         if index == count // 2 + 25:
@@ -218,6 +223,14 @@ def body(small: bytes, number: int, machine: StateMachine) -> bytes:
     if machine.version < 4 or number % 5 < 2:
         return small
     return b'"%s"' % ((b"broken", b"intact")[number % 2] * (85 + number % 7))
+
+
+def store_writes(index: int, machine: StateMachine) -> Iterator[Command[Any]]:
+    bucket, key, write_id = QUEUES[index % 2], f"key{index % 7}", f"write{index // 20}"
+    options = (None, 500, 20_000)[index % 3], index % 4 > 0, index % 11 == 0
+    yield PutKey(bucket, key, body(b"1", index, machine), "json", write_id, *options)
+    if index % 5 == 0:
+        yield DeleteKey(bucket, key, write_id) if index % 2 else ClearBucket(bucket)
 
 
 def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

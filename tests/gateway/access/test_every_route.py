@@ -109,7 +109,7 @@ async def test_calls_over_connect_need_the_same_roles(
     for role, token in tokens.items():
         connection = await Connection.open(guarded.url, credentials=Credentials(token))
         for name, roles in calls.items():
-            body = {"id": new_id(), "task_id": new_id(), "name": "a"}
+            body = {"id": new_id(), "task_id": new_id(), "name": "a", "bucket": "a", "key": "a"}
             answer = await connection.call(name, body, timeout_seconds=ANSWER_SECONDS)
             is_allowed = not roles or bool(with_included([role]) & set(roles))
             assert (answer.status == 403) is not is_allowed, (role, name, answer)

@@ -137,6 +137,7 @@ async def test_an_event_has_the_members_that_the_api_names(
         "attempt",
         "error",
         "step",
+        "key",
         "node",
         "schedule",
         "by",

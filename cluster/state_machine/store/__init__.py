@@ -1,0 +1,1 @@
+"""The store: values by bucket and key, with versions and lifetimes."""

@@ -1,0 +1,51 @@
+"""The commands of the store. One with a `write_id` may be repeated: see `receipts.py`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar, Final
+
+from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.records.store import Receipt
+
+STORE_FROM: Final = 4  # The first state machine version with the store.
+VALUE_BYTES_MAX: Final = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class PutKey(Command[Receipt | Refused]):
+    """Store a value. With *if_version*, the key must have it; without, it must not be final."""
+
+    op: ClassVar[str] = "put_key"
+    bucket: str
+    key: str
+    payload: bytes
+    content_type: str
+    write_id: str | None = None
+    ttl_ms: int | None = None
+    is_evictable: bool = False
+    is_final: bool = False
+    if_version: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteKey(Command[Receipt | Refused]):
+    """Delete a key. With *if_version*, the key must have it."""
+
+    op: ClassVar[str] = "delete_key"
+    bucket: str
+    key: str
+    write_id: str | None = None
+    if_version: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ClearBucket(Command[Receipt | Refused]):
+    """Delete the first keys of a bucket, as many as the entry's work budget allows."""
+
+    op: ClassVar[str] = "clear_bucket"
+    bucket: str
+    write_id: str | None = None
+
+
+Write = PutKey | DeleteKey | ClearBucket

@@ -1,0 +1,220 @@
+"""The clients' access to the store."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+from quorate.gateway.client.blocking_methods import blocking, iterating
+from quorate.gateway.client.calls import PAGE_LIMIT, Calls
+from quorate.gateway.client.failover import Object
+from quorate.gateway.client.following import WAIT_SECONDS
+from quorate.gateway.schema.timestamps import in_seconds
+from quorate.gateway.wire.ids import new_id
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.portal import Portal
+    from quorate.gateway.client.sendable import Sendable
+
+# A write is not repeated for longer, because the cluster remembers its id for a minute.
+WRITE_PATIENCE_SECONDS = 45.0
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A key of the store. A watch reports a missing key with version 0 and the value None."""
+
+    key: str
+    value: Any
+    version: int
+    expires_at: datetime | None
+    evictable: bool
+    final: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """The outcome of a put. It is true if the value was stored."""
+
+    stored: bool
+    version: int  # The new version, or else the present one.
+    count: int  # How many keys the bucket has.
+    value: Any  # The new value, or else the present one.
+
+    def __bool__(self) -> bool:
+        return self.stored
+
+
+class Buckets(Calls):
+    """Operations on the store."""
+
+    def bucket(self, name: str) -> Bucket:
+        """Return a bucket of the store. Sends no request: a bucket exists while it has keys."""
+        return Bucket(self, name)
+
+    async def buckets(self) -> list[Object]:
+        """Return the `name`, `count` and `bytes` of every bucket, sorted by name."""
+        return [bucket async for bucket in self._all("buckets", "buckets", {})]
+
+
+class Bucket:
+    """Keys and their values. A write takes effect once, even if the client has to repeat it."""
+
+    def __init__(self, client: Calls, name: str) -> None:
+        self._client = client
+        self.name = name
+
+    def __repr__(self) -> str:
+        return f"<Bucket {self.name}>"
+
+    async def put(
+        self,
+        key: str,
+        value: Sendable,
+        *,
+        ttl: float | timedelta | None = None,
+        if_version: int | None = None,
+        evictable: bool = False,
+        final: bool = False,
+    ) -> Written:
+        """Store *value*, for *ttl* seconds or for ever.
+
+        With *if_version*, it is stored only if the key has that version; 0 means a missing key.
+        An *evictable* value may be deleted early when space is short. A *final* one can be
+        replaced only with *if_version*.
+        """
+        options = {
+            "ttl": in_seconds(ttl),
+            "if_version": if_version,
+            "evictable": evictable,
+            "final": final,
+        }
+        answer = await self._write("put_key", key=key, value=value, **options)
+        return Written(
+            answer["stored"], answer["version"], answer["count"], answer.get("value", value)
+        )
+
+    async def delete(self, key: str, *, if_version: int | None = None) -> bool:
+        """Delete a key. Returns False if it is missing, or does not have *if_version*."""
+        return bool((await self._write("delete_key", key=key, if_version=if_version))["deleted"])
+
+    async def clear(self) -> None:
+        """Delete all keys, up to 1,000 at a time."""
+        while (await self._write("clear_bucket"))["count"]:
+            pass
+
+    async def get(self, key: str, *, wait: float = 0) -> Entry | None:
+        """Return a key, or None if it still does not exist after *wait* seconds."""
+        return next(iter(await self.changes({key: 0}, wait=wait)), None)
+
+    async def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
+        """Return those of *keys* that exist. Up to 1,000 keys and 4 MiB are read atomically."""
+        if isinstance(keys, str):
+            raise TypeError(f"keys must be a list of keys, not the text {keys[:64]!r}")
+        return {entry.key: entry for entry in await self.changes(dict.fromkeys(keys, 0))}
+
+    async def entries(self, prefix: str = "") -> AsyncGenerator[Entry, None]:
+        """Yield the keys that begin with *prefix*, in order."""
+        filters = {"bucket": self.name, "prefix": prefix}
+        async for entry in self._client._all("keys", "entries", filters):
+            yield _entry_of(entry)
+
+    async def count(self) -> int:
+        """Return the number of keys."""
+        return int(
+            (await self._client.call("read_keys", {"bucket": self.name, "keys": {}}))["count"]
+        )
+
+    async def watch(self, key: str, /, *keys: str) -> AsyncGenerator[Entry, None]:
+        """Yield each key as it is now, and again when it has changed.
+
+        Of several quick changes, only the last may appear.
+        """
+        known: dict[str, int | None] = dict.fromkeys((key, *keys))
+        while True:
+            for entry in await self.changes(known, wait=WAIT_SECONDS):
+                known[entry.key] = entry.version
+                yield entry
+
+    async def changes(self, known: Mapping[str, int | None], *, wait: float = 0) -> list[Entry]:
+        """Return the keys that do not have the *known* versions. Wait *wait* seconds for one."""
+        keys: Iterable[object] = known
+        if wrong := [key for key in keys if not isinstance(key, str)]:
+            raise TypeError(f"a key must be a text, not {wrong[0]!r:.64}")
+        pairs, now = list(known.items()), asyncio.get_running_loop().time
+        parts = [dict(pairs[at : at + PAGE_LIMIT]) for at in range(0, len(pairs), PAGE_LIMIT)]
+        until = now() + wait
+        while True:
+            found = await self._read_parts(parts, min(max(until - now(), 0), WAIT_SECONDS))
+            if found or not parts or not now() < until:
+                return found
+
+    async def _read_parts(self, parts: list[dict[str, int | None]], wait: float) -> list[Entry]:
+        if len(parts) == 1:
+            return await self._read(parts[0], wait)
+        # All parts are read first, so that a busy one cannot hide the changes of the others.
+        found = [entry for part in parts for entry in await self._read(part, 0)]
+        if found or not wait or not parts:
+            return found
+        polls = [asyncio.create_task(self._read(part, wait)) for part in parts]
+        try:
+            done, _ = await asyncio.wait(polls, return_when=asyncio.FIRST_COMPLETED)
+            return [entry for poll in done for entry in poll.result()]
+        finally:
+            for poll in polls:
+                poll.cancel()
+            await asyncio.gather(*polls, return_exceptions=True)
+
+    async def _read(self, known: Mapping[str, int | None], wait: float) -> list[Entry]:
+        found: dict[str, Entry] = {}
+        while True:
+            body = {"bucket": self.name, "keys": known}
+            answer = await self._client.call("read_keys", body, wait=0 if found else wait)
+            found |= {entry["key"]: _entry_of(entry) for entry in answer["entries"]}
+            if not answer["more"]:
+                return list(found.values())
+            known = {key: version for key, version in known.items() if key not in found}
+
+    async def _write(self, name: str, **members: object) -> Any:
+        caller = self._client._caller
+        patience = min(caller.patience_seconds, WRITE_PATIENCE_SECONDS)
+        body = {"bucket": self.name, "id": new_id(), **members}
+        return (await caller.call(name, body, patience_seconds=patience)).value
+
+
+class BlockingBucket:
+    """`Bucket` with blocking methods."""
+
+    def __init__(self, original: Bucket, portal: Portal, client: object) -> None:
+        self._original = original
+        self._portal = portal
+        self._client = client  # It would close the portal when it is freed.
+        self.name = original.name
+
+    def __repr__(self) -> str:
+        return repr(self._original)
+
+    put = blocking(Bucket.put)
+    delete = blocking(Bucket.delete)
+    clear = blocking(Bucket.clear)
+    get = blocking(Bucket.get)
+    get_many = blocking(Bucket.get_many)
+    entries = iterating(Bucket.entries)
+    count = blocking(Bucket.count)
+    watch = iterating(Bucket.watch)
+    changes = blocking(Bucket.changes)
+
+
+def _entry_of(entry: Object) -> Entry:
+    expires_at = entry["expires_at"] and datetime.fromisoformat(entry["expires_at"])
+    return Entry(
+        entry["key"],
+        entry["value"],
+        entry["version"],
+        expires_at,
+        entry["evictable"],
+        entry["final"],
+    )

@@ -1,0 +1,415 @@
+"""`/store`: values by bucket and key.
+
+A watch is a long poll that names the versions which the reader knows, so it works on any node.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, NotRequired, TypedDict
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.results import Answered, Consistency
+from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
+from quorate.cluster.state_machine.records.store import MISSING, Store
+from quorate.cluster.state_machine.store.commands import (
+    STORE_FROM,
+    VALUE_BYTES_MAX,
+    ClearBucket,
+    DeleteKey,
+    PutKey,
+)
+from quorate.cluster.state_machine.store.queries import (
+    KeyPage,
+    KeyView,
+    ListBuckets,
+    ListKeys,
+    ReadKeys,
+)
+from quorate.gateway.access.permits import while_allowed
+from quorate.gateway.access.roles import READ, STORE
+from quorate.gateway.resources.polls import WAIT
+from quorate.gateway.schema import field_types, metrics, queries, timestamps
+from quorate.gateway.schema.field_types import Check
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import FRESH, WAIT_SECONDS_MAX, PageRequest, Reading
+from quorate.gateway.schema.resource import (
+    ANY_VERSION,
+    OWN_QUEUES,
+    Feature,
+    Resource,
+    members_of,
+    path_name,
+)
+from quorate.gateway.schema.responses import Count, Cursor, Reply, Time, stored
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Body, BodyParser, Call
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import encode
+
+KEY_CHARACTERS_MAX = EVENT_ERROR_MAX  # An event has the whole key, by which it wakes the readers.
+KEYS_MAX = 1_000  # In one read.
+TTL_SECONDS_MAX = 10 * 365 * 86_400
+
+_KEY_PATTERN = rf"[^\x00-\x1f\x7f]{{1,{KEY_CHARACTERS_MAX}}}"
+_is_key = re.compile(_KEY_PATTERN).fullmatch
+_DOTS = [".", ".."]  # No URL can have these as a part of its path.
+
+
+def _key(value: object) -> str:
+    if isinstance(value, str) and _is_key(value) and value not in _DOTS:
+        return value
+    raise field_types.refused(
+        f"must be a text of 1 to {KEY_CHARACTERS_MAX} characters without control characters, and "
+        f"neither '.' nor '..', not {field_types.shown(value)}"
+    )
+
+
+check_key = Check(_key, {"type": "string", "pattern": f"^{_KEY_PATTERN}$", "not": {"enum": _DOTS}})
+check_version = field_types.integer(0, (1 << 53) - 1)
+KEY = path_name(check_key, "key")
+
+resource = Resource(
+    "/store", key=path_name(field_types.name(), "bucket"), since=Feature("the store", STORE_FROM)
+)
+
+Version = Annotated[Count, "It is higher for each later put. 0 if the key does not exist."]
+KeyCount = Annotated[Count, "How many keys the bucket has."]
+
+
+def _query(*fields: Field[object]) -> queries.QueryParser[Members]:
+    return queries.query_of(lambda members: members, *fields)
+
+
+# Writing.
+
+VALUE = Field("value", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
+TTL = Field(
+    "ttl",
+    field_types.or_null(field_types.thousandths(0.001, TTL_SECONDS_MAX)),
+    "Seconds after which the key is deleted. Without it, the key stays.",
+)
+IF_VERSION = Field(
+    "if_version",
+    field_types.or_null(check_version),
+    "Store the value only if the key has this version. 0: only if the key does not exist.",
+)
+EVICTABLE = Field(
+    "evictable",
+    field_types.boolean,
+    "Whether the key may be deleted early when memory or disk space is short.",
+    default=False,
+)
+FINAL = Field(
+    "final",
+    field_types.boolean,
+    "Whether only a put with `if_version` can replace this value.",
+    default=False,
+)
+WRITE_ID = Field(
+    "id",
+    field_types.text(characters_max=64),
+    "Any new text. If the write is repeated with it within a minute, nothing changes, and the "
+    "response tells the outcome of the first one.",
+)
+PUT = Shape("NewValue", VALUE, TTL, IF_VERSION, EVICTABLE, FINAL, WRITE_ID)
+
+_PutAt = Callable[[str, str], PutKey]  # Makes the command for a bucket and a key.
+
+
+def _put_of(body: Body) -> _PutAt:
+    members = PUT.parse(body.value)
+    payload = encode(members[VALUE], body.written_in)
+    if len(payload) > VALUE_BYTES_MAX:
+        detail = f"value has {len(payload):,} bytes, the limit is {VALUE_BYTES_MAX:,}"
+        raise Problem("too_large", detail)
+    return partial(
+        PutKey,
+        payload=payload,
+        content_type=str(body.written_in),
+        write_id=members[WRITE_ID],
+        ttl_ms=members[TTL],
+        is_evictable=members[EVICTABLE],
+        is_final=members[FINAL],
+        if_version=members[IF_VERSION],
+    )
+
+
+class KeyWrittenResponse(TypedDict):
+    stored: Annotated[bool, "False if the key has another version than `if_version`, or is final."]
+    version: Annotated[Count, "The new version, or else the present one: 0 for a missing key."]
+    count: KeyCount
+    value: NotRequired[Annotated[object, "The present value, if the new one was not stored."]]
+
+
+@resource.route(
+    "PUT",
+    "/{bucket}/{key}",
+    roles=STORE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    inner_key=KEY,
+    body=BodyParser(PUT, _put_of, stored=VALUE.name),
+    problems=["cluster_full"],
+)
+async def put_key(call: Call, bucket: str, key: str, put_at: _PutAt) -> Reply[KeyWrittenResponse]:
+    """Store a value."""
+    committed = await call.service.propose(put_at(bucket, key))
+    (version, count), headers = committed.reply, write_headers(committed)
+    if version != MISSING:
+        return Reply({"stored": True, "version": version, "count": count}, 200, headers)
+    page = (await call.service.read_after(ReadKeys(bucket, ((key, None),)), committed.index)).value
+    (view,) = page.views
+    value = stored(view.payload, view.content_type)
+    return Reply(
+        {"stored": False, "version": view.version, "count": page.keys, "value": value}, 200, headers
+    )
+
+
+DELETED_VERSION = Field(
+    "if_version",
+    field_types.integer_text(check_version),
+    "Delete the key only if it has this version.",
+)
+
+
+class KeyDeletedResponse(TypedDict):
+    deleted: Annotated[bool, "False if the key is missing, or has another version."]
+    count: KeyCount
+
+
+@resource.route(
+    "DELETE",
+    "/{bucket}/{key}",
+    roles=STORE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    inner_key=KEY,
+    query=_query(DELETED_VERSION, WRITE_ID),
+    problems=["cluster_full"],
+)
+async def delete_key(
+    call: Call, bucket: str, key: str, query: Members
+) -> Reply[KeyDeletedResponse]:
+    """Delete a key."""
+    command = DeleteKey(bucket, key, query[WRITE_ID], query[DELETED_VERSION])
+    committed = await call.service.propose(command)
+    version, count = committed.reply
+    return Reply({"deleted": version != MISSING, "count": count}, 200, write_headers(committed))
+
+
+class BucketClearedResponse(TypedDict):
+    count: Annotated[Count, "How many keys are left."]
+
+
+@resource.route(
+    "DELETE",
+    "/{bucket}",
+    roles=STORE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.IF_NAMED,
+    query=_query(WRITE_ID),
+    problems=["cluster_full"],
+)
+async def clear_bucket(call: Call, bucket: str, query: Members) -> Reply[BucketClearedResponse]:
+    """Delete up to 1,000 keys of a bucket."""
+    committed = await call.service.propose(ClearBucket(bucket, query[WRITE_ID]))
+    return Reply({"count": committed.reply.keys}, 200, write_headers(committed))
+
+
+# Reading and watching.
+
+
+class StoreEntryResponse(TypedDict):
+    key: str
+    value: object
+    version: Version
+    bytes: Annotated[Count, "The size of the value."]
+    expires_at: Time | None
+    evictable: bool
+    final: bool
+
+
+def _shown(view: KeyView) -> StoreEntryResponse:
+    expires_ms = view.expires_at_ms
+    return {
+        "key": view.key,
+        "value": stored(view.payload, view.content_type),
+        "version": view.version,
+        "bytes": view.size,
+        "expires_at": None if expires_ms is None else timestamps.written(expires_ms),
+        "evictable": view.is_evictable,
+        "final": view.is_final,
+    }
+
+
+KNOWN_VERSION = Field(
+    "version",
+    field_types.integer_text(check_version),
+    "With `wait`: wait while the key has this version. With 0, wait until it exists.",
+    default=MISSING,
+)
+
+
+@resource.get(
+    "/{bucket}/{key}",
+    roles=STORE + READ,
+    scope=OWN_QUEUES,
+    inner_key=KEY,
+    query=_query(WAIT, KNOWN_VERSION, *queries.FRESHNESS),
+    problems=["key_unknown"],
+)
+async def get_key(call: Call, bucket: str, key: str, query: Members) -> Reply[StoreEntryResponse]:
+    """Get a value, or wait for it."""
+    service, reading = call.service, queries.reading_of(query)
+    changed = ReadKeys(bucket, ((key, query[KNOWN_VERSION] if query[WAIT] else None),))
+    answered = await _read_changes(service, changed, query[WAIT], reading)
+    if not answered.value.views:
+        answered = await service.read_after(ReadKeys(bucket, ((key, None),)), answered.index)
+    (view,), headers = answered.value.views, read_headers(answered, reading)
+    found = known(view if view.version else None, "key", f"{key} in {bucket}", headers)
+    return Reply(_shown(found), headers=headers)
+
+
+KNOWN = Field(
+    "keys",
+    field_types.object_of(check_key, field_types.or_null(check_version), entries_max=KEYS_MAX),
+    "For each key, the version that the reader knows. With null, the key is always returned.",
+    is_required=True,
+)
+CHANGE_WAIT = Field("wait", field_types.wait_seconds, WAIT.description, default=0)
+
+
+class ChangedKeysResponse(TypedDict):
+    entries: Annotated[list[StoreEntryResponse], "The keys that have another version now."]
+    count: KeyCount
+    more: Annotated[bool, "Whether some were left out because of their size. Ask again for them."]
+
+
+@resource.route(
+    "POST",
+    "/{bucket}",
+    roles=STORE + READ,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    since=ANY_VERSION,
+    body=members_of(Shape("KnownKeys", KNOWN, CHANGE_WAIT)),
+)
+async def read_keys(call: Call, bucket: str, body: Members) -> Reply[ChangedKeysResponse]:
+    """Get several keys, or wait until one of them changes."""
+    query = ReadKeys(bucket, tuple(body[KNOWN].items()))
+    answered = await _read_changes(call.service, query, body[CHANGE_WAIT], FRESH)
+    views, count, has_more = answered.value
+    entries = list(map(_shown, views))
+    return Reply(
+        {"entries": entries, "count": count, "more": has_more}, 200, read_headers(answered)
+    )
+
+
+async def _read_changes(
+    service: Service, query: ReadKeys, wait_ms: int, reading: Reading
+) -> Answered[KeyPage]:
+    """Answer *query* after each change of its keys, until it finds one or the wait is over."""
+    until = service.now() + min(wait_ms / 1000, WAIT_SECONDS_MAX)
+    answered = await service.read(query, reading)
+    while query.known and not answered.value.views:
+        if service.is_stopping or service.now() >= until:
+            break
+        # No entry is applied between the answer and this subscription, because nothing is awaited.
+        with service.notifier.keys_changing(query.bucket, dict(query.known)) as wakeup:
+            async with while_allowed(lambda caller: caller.check_queue(query.bucket)):
+                await wakeup.wait(until)
+        answered = await service.read(query, Reading(Consistency.STALE, wakeup.index))
+    return answered
+
+
+# Lists.
+
+KEY_PAGING = queries.Paging("k", _KEY_PATTERN, str, queries.LIST_LIMIT)
+BUCKET_PAGING = queries.paging_by_name("b")
+PREFIX = Field(
+    "prefix",
+    field_types.text(characters_max=KEY_CHARACTERS_MAX, characters_min=0),
+    "Only keys that begin with this text.",
+    default="",
+)
+VALUES = Field(
+    "values",
+    field_types.one_of({"true": True, "false": False}),
+    "With `false`, each `value` is null.",
+    default="true",
+)
+
+
+class KeyPageResponse(TypedDict):
+    entries: list[StoreEntryResponse]
+    count: KeyCount
+    next: Cursor
+
+
+@resource.get(
+    "/{bucket}",
+    roles=STORE + READ,
+    scope=OWN_QUEUES,
+    query=_query(PREFIX, VALUES, *KEY_PAGING.fields),
+)
+async def list_keys(call: Call, bucket: str, query: Members) -> Reply[KeyPageResponse]:
+    """List the keys of a bucket in order, with their values."""
+    limit, cursor, reading = KEY_PAGING.request_of(query)
+    listing = ListKeys(bucket, limit, cursor, query[PREFIX], query[VALUES])
+    answered = await call.service.read(listing, reading)
+    views, count, has_more = answered.value
+    page: KeyPageResponse = {
+        "entries": list(map(_shown, views)),
+        "count": count,
+        "next": KEY_PAGING.written(views[-1].key if has_more else None),
+    }
+    return Reply(page, headers=read_headers(answered, reading))
+
+
+class _Bucket(TypedDict):
+    name: str
+    count: KeyCount
+    bytes: Annotated[Count, "The size of its values."]
+
+
+class BucketPageResponse(TypedDict):
+    buckets: list[_Bucket]
+    next: Cursor
+
+
+@resource.get("", roles=STORE + READ, scope=OWN_QUEUES, query=BUCKET_PAGING.query)
+async def list_buckets(call: Call, asked: PageRequest[str]) -> Reply[BucketPageResponse]:
+    """List the buckets that have keys, by name."""
+    answered = await call.service.read(ListBuckets(asked.limit, asked.cursor), asked.reading)
+    buckets, cursor = answered.value
+    page: BucketPageResponse = {
+        "buckets": [{"name": name, "count": count, "bytes": size} for name, count, size in buckets],
+        "next": BUCKET_PAGING.written(cursor),
+    }
+    return Reply(page, headers=read_headers(answered, asked.reading))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    store = service.replica.machine.state.of(Store)
+
+    def by_kind(name: str, description: str, kept: int, evictable: int) -> Metric:
+        return metrics.gauges(name, description, "evictable", {"false": kept, "true": evictable})
+
+    kept, evictable = store.kept, store.evictable
+    return [
+        by_kind("store_keys", "Keys in the store.", kept.count, evictable.count),
+        by_kind("store_memory_bytes", "Memory of the store's keys.", kept.memory, evictable.memory),
+        by_kind("store_disk_bytes", "Size of the values on disk.", kept.stored, evictable.stored),
+        metrics.gauge(
+            "store_watched_keys",
+            "Keys that readers wait for on this node.",
+            service.notifier.watched_keys,
+        ),
+    ]
