@@ -44,7 +44,7 @@ STATE_MACHINE = (
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies",
     "tasks.duplicates", "tasks.retries", "tasks.step_pages", "tasks.steps",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "tasks.submissions",
-    "tasks.suspects", "tasks.transitions",
+    "tasks.suspects", "tasks.transitions", "tasks.uploads",
     "workflows.adding", "workflows.children", "workflows.endings", "workflows.runs",
 )  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and

@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.tasks.submission_parts import (
     TYPE_OPTIONS,
     UNIQUE_TASKS,
 )
+from quorate.cluster.state_machine.uploads.part import UPLOADS
 from quorate.cluster.state_machine.workflows.part import WORKFLOWS
 
 PARTS = Parts(
@@ -43,6 +44,7 @@ PARTS = Parts(
     OWNERS,
     PAUSES,
     OUTPUT,
+    UPLOADS,
     WORKFLOWS,
     DISK,
 )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.cluster.state_machine.payloads import Joined, Stored, size_of
+from quorate.cluster.state_machine.payloads import Joined, Stored, is_large, size_of
 
 
 class Bodies:
@@ -55,6 +55,8 @@ class Reader:
         """The content. A missing body reads as empty, so that the query finds all that it needs."""
         if isinstance(payload, bytes):
             return payload
+        if is_large(payload):
+            return b""  # Views show its size, and `GetChunk` reads it.
         if isinstance(payload, Joined):
             content = b"".join(map(self.read, payload.parts))
             return content if len(content) == size_of(payload) else b""

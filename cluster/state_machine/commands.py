@@ -53,6 +53,8 @@ class Refusal(StrEnum):
     STEPS_FULL = "steps_full"  # The task has too many steps for another signal.
     STEP_UNKNOWN = "step_unknown"
     DEPENDENCY_UNKNOWN = "dependency_unknown"
+    UPLOAD_UNKNOWN = "upload_unknown"  # It has expired, was used, or belongs to someone else.
+    UPLOAD_CONFLICT = "upload_conflict"  # A chunk is out of order, or differs from the stored one.
 
 
 class Refused(NamedTuple):

@@ -156,3 +156,4 @@ class Lease(NamedTuple):
     steps: StepPage | None = None
     depends_on: tuple[str, ...] = ()
     parent: str | None = None
+    payload_bytes: int | None = None  # The size of a large payload, which is left out.

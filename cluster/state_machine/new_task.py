@@ -88,6 +88,7 @@ class TaskSpec(NamedTuple):
     is_child: bool = False
     has_steps: bool = False  # Whether a worker has added a step, or suspended or restarted a run.
     notify: Notify | None = None
+    is_large: bool = False  # If true, `NewTask.payload` is the ticket of an upload.
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from hashlib import sha256
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -19,6 +19,11 @@ from mypy_extensions import mypyc_attr
 STORED_FROM: Final = 4  # The first state machine version that keeps bodies outside the state.
 INLINE_BYTES_MAX: Final = 512  # A larger body is `Stored`.
 DIGEST_BYTES: Final = 16
+
+LARGE_FROM: Final = 4  # The first state machine version with uploads.
+CHUNK_BYTES: Final = 256 << 10  # The most that one command adds to an upload.
+CHUNKS_MAX: Final = 256
+LARGE_BYTES_MAX: Final = CHUNKS_MAX * CHUNK_BYTES
 
 JSON = "application/json"
 MSGPACK = "application/msgpack"
@@ -102,6 +107,54 @@ def size_of(payload: Payload | None) -> int:
     return sum([size_of(part) for part in payload.parts])
 
 
+def of_chunks(chunks: Iterable[Body]) -> Joined:
+    """A *large* payload, which is only read chunk by chunk. An empty first part marks it."""
+    return Joined((b"", *chunks))
+
+
+def is_large(payload: Payload | None) -> bool:
+    """Whether `of_chunks` has made *payload*."""
+    return isinstance(payload, Joined) and payload.parts[0] == b""
+
+
+def large_size(payload: Payload | None) -> int | None:
+    """The length of a large payload; None for any other."""
+    return size_of(payload) if is_large(payload) else None
+
+
+def read_size(payload: Payload | None) -> int:
+    """The length of what `State.read` returns."""
+    return 0 if is_large(payload) else size_of(payload)
+
+
+def chunks_of(payload: Payload | None) -> Sequence[Payload]:
+    """The chunks of a large payload. Any other is a single chunk."""
+    if isinstance(payload, Joined) and is_large(payload):
+        return payload.parts[1:]
+    return () if payload is None else (payload,)
+
+
+def digest_of_chunks(chunks: Iterable[Payload]) -> bytes:
+    """A digest of the contents and the boundaries of *chunks*. This reads no body."""
+    return digest_of(b"".join([_digest(chunk) for chunk in chunks]))
+
+
+def _digest(payload: Payload) -> bytes:
+    if isinstance(payload, Joined):
+        return digest_of_chunks(payload.parts)
+    return payload.digest if isinstance(payload, Stored) else digest_of(payload)
+
+
+def ticket(upload_id: str, digest: bytes) -> bytes:
+    """What a command has in place of a large body. It identifies the body after its upload too."""
+    return digest + upload_id.encode()
+
+
+def read_ticket(given: bytes) -> tuple[str, bytes]:
+    """The inverse of `ticket`."""
+    return given[DIGEST_BYTES:].decode(errors="replace"), given[:DIGEST_BYTES]
+
+
 def is_inline(payload: Payload | None) -> bool:
     """Whether the state itself has all of the payload, if there is one."""
     return payload is None or isinstance(payload, bytes)
@@ -128,7 +181,7 @@ def new_stored_size(content: bytes | None) -> int:
 
 def is_lost(payload: Payload | None, content: bytes | None) -> bool:
     """Whether reading *payload* has given an empty *content* in place of a stored body."""
-    return not content and not is_inline(payload)
+    return not content and not is_inline(payload) and not is_large(payload)
 
 
 def is_same(kept: Payload | None, given: bytes) -> bool:
@@ -137,6 +190,8 @@ def is_same(kept: Payload | None, given: bytes) -> bool:
         return kept.size == len(given) and kept.digest == digest_of(given)
     if not isinstance(kept, Joined):
         return kept == given
+    if is_large(kept):
+        return digest_of_chunks(chunks_of(kept)) == read_ticket(given)[1]
     end = 0
     for part in kept.parts:
         begin, end = end, end + size_of(part)
@@ -151,7 +206,7 @@ def of_members(members: dict[str, Any]) -> tuple[bytes, str]:
 
 
 def around(
-    members: dict[str, Any], name: str, payload: Body | None, content_type: str | None
+    members: dict[str, Any], name: str, payload: Payload | None, content_type: str | None
 ) -> tuple[bytes, bytes, str]:
     """Like `of_members`, with a last member whose value is *payload*. That is not read.
 
@@ -167,9 +222,10 @@ def around(
 
 
 def joined(
-    before: bytes, middle: Body | None, after: bytes, store: Callable[[bytes], Body]
+    before: bytes, middle: Payload | None, after: bytes, store: Callable[[bytes], Body]
 ) -> Payload:
     """One payload of three parts. *store* is `State.store`."""
+    assert not isinstance(middle, Joined), "a large result is never a part of another payload"
     if isinstance(middle, Stored):
         return Joined((store(before), middle, after))
     return store(before + (middle or b"") + after)

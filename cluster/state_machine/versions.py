@@ -37,6 +37,8 @@ Version 4:
 - Snapshots have format 3 (`snapshot/format.py`).
 - Large bodies are kept outside the state, and no entry reads them (`payloads.py`). The reply to an
   `Offer` has none, and the leader searches them for bulk actions (`text_matches.py`).
+- Data and results can be uploaded in chunks (`uploads/`). Such data goes only to workers that
+  register for it.
 - The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 - The state records where recent terms start (`State.term_starts`).
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,

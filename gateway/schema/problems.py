@@ -68,6 +68,8 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "idempotency_conflict": ProblemType(409, "The idempotency key was used with a different body"),
     "operation_conflict": ProblemType(409, "The id is in use by another operation"),
     "owned_by_others": ProblemType(409, "Other modules have declared other settings"),
+    "upload_unknown": ProblemType(409, "The upload has expired, has changed or was used"),
+    "upload_conflict": ProblemType(409, "The chunk does not continue the upload"),
     "change_refused": ProblemType(409, "Cluster change rejected"),
     "upgrade_pending": ProblemType(409, "The cluster has not been upgraded yet"),
     "offer_superseded": ProblemType(409, "The worker has made a newer offer"),

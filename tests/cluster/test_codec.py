@@ -80,6 +80,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
     SubmitEach,
 )
+from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
     NewStep,
@@ -205,6 +206,8 @@ WRITTEN = {
     PutKey("b", "k", b"v", "j", "i", 5, if_version=7): "9a32a162a16bc40176a16aa16905c2c207",
     DeleteKey("b", "k", "i", 7): "9533a162a16ba16907",
     ClearBucket("b", "i"): "9334a162a169",
+    AddChunk("o", "u", 1, b"v", "a", 2): "9835a16fa17501c40176a16102a764656661756c74",
+    DropUpload("o", "u"): "9336a16fa175",
     SetDiskQuota("n", 1_000): "9331a16ecd03e8",
     Emit("a", 1, 2, (b"v",)): "9629a161010291c40176a764656661756c74",
     KeepLogs("a", 1, 2, (b"v",)): "962aa161010291c40176a764656661756c74",

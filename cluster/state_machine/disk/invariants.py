@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import by_sort_key
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.disk_use import HistoryKey
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.streams import bodies_size
 from quorate.cluster.state_machine.records.tasks import Run, Task
+from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.cluster.state_machine.state import State
 
 
@@ -17,6 +19,9 @@ def check(state: State) -> Iterator[str]:
     """The counts and the histories match the bodies that the tasks refer to."""
     store = state.of(Store)
     used = store.kept.stored + store.evictable.stored
+    used += sum(
+        [payloads.stored_size(chunk) for each in state.of(Uploads) for chunk in each.chunks]
+    )
     ended: dict[HistoryKey, list[Task]] = {}
     for task in state.all_tasks():
         if task.run is not None and not _is_counted(task.run):

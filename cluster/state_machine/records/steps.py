@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from quorate.cluster.state_machine import payloads
-from quorate.cluster.state_machine.payloads import Body
+from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.step_values import (
     DEPENDENCY_PREFIX,
+    LARGE_DIVISOR,
     OPEN,
     StepKind,
     StepStatus,
@@ -29,7 +30,7 @@ _CANCELLED: Final = StepStatus.CANCELLED
 class StepOutcome(NamedTuple):
     """What a step has ended with."""
 
-    result: Body | None = None
+    result: Payload | None = None
     content_type: str | None = None
     error: str | None = None
     exception: Body | None = None
@@ -39,6 +40,8 @@ def outcome_size(outcome: StepOutcome | None) -> int:
     """How much of `STEPS_BYTES_MAX` an outcome takes."""
     if outcome is None:
         return 0
+    if payloads.is_large(outcome.result):
+        return payloads.size_of(outcome.result) // LARGE_DIVISOR
     size = payloads.size_of(outcome.result) + payloads.size_of(outcome.exception)
     return size if outcome.error is None else size + len(outcome.error)
 

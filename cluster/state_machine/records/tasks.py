@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.new_task import Extras, TaskSpec
 from quorate.cluster.state_machine.payloads import Body, Payload
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
-from quorate.cluster.state_machine.records.workers import STEPS_TAG
+from quorate.cluster.state_machine.records.workers import ability_tags
 
 if TYPE_CHECKING:
     from quorate.cluster.state_machine.records.durations import TypeDurations
@@ -94,7 +94,7 @@ class SharedSpec:
         self.is_child = plain.is_child
         self.has_steps = plain.has_steps
         self.notify = plain.notify
-        self.requires = (*plain.requires, STEPS_TAG) if plain.has_steps else plain.requires
+        self.requires = plain.requires + ability_tags(steps=plain.has_steps, large=plain.is_large)
         self.namespace = plain.namespace
         self.argument = plain.argument
         self.meta = plain.meta
@@ -222,7 +222,7 @@ class Run:
     cancel_requested: bool = False
     progress: Body | None = None
     progress_content_type: str | None = None
-    result: Body | None = None
+    result: Payload | None = None
     result_content_type: str | None = None
     error: str | None = None
     # Transitions after the submission, packed by `event_history.py`.

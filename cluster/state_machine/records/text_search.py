@@ -39,11 +39,11 @@ def search_payloads(task: Task, text: str, read: Read) -> tuple[bool, int, int]:
     """Whether *text* is in the data or the result, and the task's two costs: see `Look`."""
     content = read(task.payload)
     is_found = payloads.contains(content, task.spec.content_type, text)
-    size = payloads.size_of(task.payload)
+    size = payloads.read_size(task.payload)
     unpacked = payloads.unpacked_bytes(content, task.spec.content_type, text)
     run = task.run
     if run is not None:
-        size += payloads.size_of(run.result) + len(run.error or "")
+        size += payloads.read_size(run.result) + len(run.error or "")
     if run is not None and run.result is not None:
         content = read(run.result)
         is_found = is_found or payloads.contains(content, run.result_content_type, text)

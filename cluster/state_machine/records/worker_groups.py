@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.records.sub_queues import (
     started_first,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.records.workers import STEPS_TAG, Worker
+from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 # Namespace, queues, types, tags, and the node that the members are connected to.
@@ -130,7 +130,14 @@ class WorkerGroups:
             worker.namespace,
             tuple(sorted(dict.fromkeys(worker.queues))),
             tuple(sorted(dict.fromkeys(worker.types))),
-            tuple(sorted(dict.fromkeys(worker.tags + (STEPS_TAG,) * worker.runs_steps))),
+            tuple(
+                sorted(
+                    dict.fromkeys(
+                        worker.tags
+                        + ability_tags(steps=worker.runs_steps, large=worker.takes_large)
+                    )
+                )
+            ),
             worker.node,
         )
         group = self.by_profile.get(profile) or self._found(profile, ready)

@@ -7,8 +7,14 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
 
-# The scheduler treats the ability to run steps as a tag. Users cannot write this one.
+# The scheduler treats the abilities of a worker as tags. Users cannot write these.
 STEPS_TAG: Final = "\0steps"
+LARGE_TAG: Final = "\0large"
+
+
+def ability_tags(*, steps: bool, large: bool) -> tuple[str, ...]:
+    """The tags for running steps and for fetching large data."""
+    return (STEPS_TAG,) * steps + (LARGE_TAG,) * large
 
 
 @dataclass(slots=True, eq=False)
@@ -54,5 +60,6 @@ class Worker:
     has_child_processes: bool = False  # Whether all handlers run in child processes.
     reserved_at_ms: int = 0  # The cluster time at which the newest reservation began.
     runs_steps: bool = False  # Other workers would run a task's saved steps again.
+    takes_large: bool = False  # Other workers would run a task without its large data.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None

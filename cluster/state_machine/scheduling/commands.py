@@ -46,6 +46,8 @@ class Register(Command[Registered | Refused]):
     has_child_processes: bool = field(default=False, metadata={"since": 4})
     # Whether the worker replays steps. A repeated command can turn this on, after an upgrade.
     runs_steps: bool = field(default=False, metadata={"since": 4})
+    # Whether the worker fetches large data. It can be turned on in the same way.
+    takes_large: bool = field(default=False, metadata={"since": 4})
 
 
 class Offered(NamedTuple):

@@ -67,6 +67,7 @@ class WorkerView(NamedTuple):
     leased_ahead: int = 0  # How many prefetched tasks are waiting in the worker for a slot.
     has_child_processes: bool = False
     runs_steps: bool = False
+    takes_large: bool = False
 
     @property
     def current_tasks(self) -> tuple[str, ...]:
@@ -249,6 +250,7 @@ def _worker(state: State, worker: Worker) -> WorkerView:
         leased_ahead=len(worker.leases) - len(running),
         has_child_processes=worker.has_child_processes,
         runs_steps=worker.runs_steps,
+        takes_large=worker.takes_large,
     )
 
 

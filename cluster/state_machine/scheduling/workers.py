@@ -29,7 +29,7 @@ from quorate.cluster.state_machine.model import (
     WorkerStatus,
 )
 from quorate.cluster.state_machine.new_task import TypeOptions
-from quorate.cluster.state_machine.payloads import STORED_FROM
+from quorate.cluster.state_machine.payloads import LARGE_FROM, STORED_FROM
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
@@ -90,12 +90,14 @@ def _of_new_worker(command: Register) -> Scope:
 def register(state: State, command: Register) -> Registered | Refused:
     """Start a session. The worker gets no tasks until it asks for them with an `Offer`."""
     runs_steps = command.runs_steps and state.machine_version >= STEPS_FROM
+    takes_large = command.takes_large and state.machine_version >= LARGE_FROM
     worker = state.namespace(command.namespace).workers.get(command.worker_id)
     if worker is not None:
         if worker.status is WorkerStatus.LOST:
             return _lost(worker)
-        if runs_steps and not worker.runs_steps:
-            worker.runs_steps = True
+        if (runs_steps and not worker.runs_steps) or (takes_large and not worker.takes_large):
+            worker.runs_steps |= runs_steps
+            worker.takes_large |= takes_large
             state.groups.regroup(worker, state.ready)
         return Registered(worker.id)
 
@@ -121,6 +123,7 @@ def register(state: State, command: Register) -> Registered | Refused:
             command.has_child_processes and state.machine_version >= suspects.HALVING_FROM
         ),
         runs_steps=runs_steps,
+        takes_large=takes_large,
     )
     namespace = state.open_namespace(worker.namespace)
     namespace.workers[worker.id] = worker

@@ -72,6 +72,8 @@ class TaskView(NamedTuple):
     step_counts: tuple[tuple[StepStatus, int], ...] | None = None
     blocked_on: tuple[str, ...] = ()  # The first of the steps that a blocked task waits for.
     has_lost_bodies: bool = False  # Only in lists: some of its bodies are shown as null.
+    payload_bytes: int | None = None  # The size of a large payload, which is left out.
+    result_bytes: int | None = None  # The same for the result.
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,6 +278,8 @@ def task_view(state: State, task: Task) -> TaskView:
         schedule=spec.schedule,
         step_counts=None if run.steps is None else run.steps.counts(),
         blocked_on=() if run.steps is None else blocked_on(run.steps),
+        payload_bytes=payloads.large_size(task.payload),
+        result_bytes=payloads.large_size(run.result),
     )
 
 

@@ -84,6 +84,8 @@ class Complete(Command[Accepted | Refused]):
     result: bytes
     content_type: str = UNKNOWN_CONTENT_TYPE
     namespace: str = DEFAULT_NAMESPACE
+    # If this is set, `result` is the ticket of an upload with this owner.
+    uploaded_by: str | None = field(default=None, metadata={"since": 4})
 
 
 class BatchCompleted(NamedTuple):

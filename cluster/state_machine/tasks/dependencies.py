@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
@@ -140,6 +141,7 @@ def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str |
         limit = disk_quota.limit_text(state)
     else:
         return None
+    size = payloads.large_size(ending.outcome.result) or size
     return (
         f"cluster_full: no room for the {size:,} bytes that task {ending.task_id} has returned; "
         + limit

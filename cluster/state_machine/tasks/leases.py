@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import (
@@ -263,6 +264,7 @@ def lease_of(state: State, task: Task, token: int, steps: StepPage | None) -> Le
         steps,
         extras.depends_on,
         extras.parent,
+        payloads.size_of(task.payload) if spec.plain.is_large else None,
     )
     return _new(Lease, values)
 

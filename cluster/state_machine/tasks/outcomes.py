@@ -14,6 +14,7 @@ from quorate.cluster.state_machine.flow_control import pauses
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import COMPLETED, PAYLOAD_BYTES_MAX, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import Backoff
+from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelled
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -30,6 +31,7 @@ from quorate.cluster.state_machine.tasks import (
     overruns,
     suspects,
     transitions,
+    uploads,
 )
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.tasks.commands import (
@@ -182,7 +184,13 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     if run is None:
         return leases.lost(task, token)
 
-    _accept(state, task, run, command.result, command.content_type)
+    owner = command.uploaded_by
+    if owner is not None and uploads.find(state, owner, command.result) is None:
+        return uploads.unknown(payloads.read_ticket(command.result)[0])
+    result = (
+        state.store(command.result) if owner is None else uploads.take(state, owner, command.result)
+    )
+    _accept(state, task, run, result, command.content_type)
     return _new(Accepted, (task.id, COMPLETED, False))
 
 
@@ -209,7 +217,7 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
         if task is None or len(result) > PAYLOAD_BYTES_MAX:
             refused.append(token)
         elif (run := _open_run(task, token)) is not None:
-            _accept(state, task, run, result, content_type)
+            _accept(state, task, run, state.store(result), content_type)
         elif task.status is not COMPLETED or not was_accepted(task, token):
             refused.append(token)
     if refused:
@@ -218,13 +226,13 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     return BatchCompleted(tuple(refused))
 
 
-def _accept(state: State, task: Task, run: Run, result: bytes, content_type: str) -> None:
+def _accept(state: State, task: Task, run: Run, result: Payload, content_type: str) -> None:
     worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
-    run.result = state.store(result)
+    run.result = result
     state.bytes_used += sizes.blob_bytes(run.result)
-    if run.result is not result:
-        state.disk.bytes_used += len(result)
+    if not isinstance(result, bytes):
+        state.disk.bytes_used += payloads.stored_size(result)
     run.result_content_type = content_type
     if run.error is not None:
         transitions.set_error(state, run, None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, outcome_size
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -62,7 +63,8 @@ def _collect(state: State, own: Steps, change: int, limit: int, views: list[Step
     while change < len(own.changes) and len(views) < limit:
         step = own.changes[change]
         if step.changed == change + 1:
-            size += len(step.name) + outcome_size(step.outcome)
+            large = payloads.large_size((step.outcome or _NO_OUTCOME).result)
+            size += len(step.name) + (large or outcome_size(step.outcome))
             if views and size > PAGE_BYTES_MAX:
                 break
             views.append(_view(state, step))
@@ -91,5 +93,6 @@ def _view(state: State, step: Step) -> StepView:
         step.created_ms + offset_ms,
         None if step.finished_ms is None else step.finished_ms + offset_ms,
         step.code_version,
+        payloads.large_size(outcome.result),
     )
     return _new(StepView, values)

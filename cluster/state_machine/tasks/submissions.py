@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.scope import (
     new_tasks,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import dependencies, duplicates, transitions
+from quorate.cluster.state_machine.tasks import dependencies, duplicates, transitions, uploads
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -57,7 +57,7 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     Refused: ID_CONFLICT and IDEMPOTENCY_CONFLICT when an id or idempotency key was already used
     with a different body, or the id by a hidden task; IDEMPOTENCY_FULL when too many idempotency
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
-    when the new tasks exceed the memory quota; DEPENDENCY_UNKNOWN.
+    when the new tasks exceed the memory quota; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN.
     """
     return _submit(state, command.tasks, command.visible)
 
@@ -189,7 +189,7 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
         return _keys_full(state)
     added = list(by_id.values())
     remembered_keys = len(bodies) + (_newly_remembered(state, added) if unique else 0)
-    refused = _over_length(state, added) if has_settings else None
+    refused = uploads.check(state, added) or (_over_length(state, added) if has_settings else None)
     if later := dependencies.bytes_needed(added):
         refused = dependencies.check(state, tasks, are_new, visible) or refused
     return refused or quota.claim(state, added, keys=remembered_keys, later=later) or are_new
@@ -391,9 +391,9 @@ def _new_task(state: State, new: NewTask, spec: SharedSpec) -> Task:
         is_dated = is_early and state.machine_version >= calendar.DATES_FROM
         is_past_date = not is_early and state.machine_version >= calendar.PAST_DATES_FROM
     state.newest_number = number = state.newest_number + 1
-    kept = state.store(payload)
+    kept = uploads.take_data(state, new) if new.spec.is_large else state.store(payload)
     if kept is not payload:
-        state.disk.bytes_used += len(payload)
+        state.disk.bytes_used += payloads.stored_size(kept)
     task = blank_task(task_id, kept, spec, now, number)
     task.extras = extras
     task.run_at_ms = run_at_ms

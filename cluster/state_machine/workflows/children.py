@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import dependencies, steps, submissions
+from quorate.cluster.state_machine.tasks import dependencies, steps, submissions, uploads
 
 
 def parent_of(state: State, task: Task) -> Task | None:
@@ -34,13 +34,15 @@ def lineage(state: State, task: Task) -> list[Task]:
 
 
 def check(state: State, namespace: str, given: list[NewTask], visible: Patterns) -> Refused | None:
-    """Refuse children whose ids are in use, or whose dependencies do not exist."""
+    """Refuse children whose ids are in use, or whose uploads or dependencies do not exist."""
     ids: dict[str, None] = {}
     for new in given:
         if new.id in ids or state.task(namespace, new.id) is not None:
             return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
         ids[new.id] = None
-    return dependencies.check(state, given, [True] * len(given), visible)
+    return uploads.check(state, given) or dependencies.check(
+        state, given, [True] * len(given), visible
+    )
 
 
 def add(state: State, ancestors: list[Task], wanted: list[tuple[Step, NewTask]]) -> None:

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import steps, submissions, transitions
 
-RESULT_BYTES_MAX: Final = 64 << 10  # A larger result is left out.
+RESULT_BYTES_MAX: Final = 64 << 10  # Of a larger result, only the size is given.
 ERROR_CHARACTERS_MAX: Final = 16 << 10
 
 # The type's own `notify` does not apply, or notifications could cause each other for ever.
@@ -61,8 +61,9 @@ def submit(state: State, task: Task, notify: Notify) -> None:
 
 def _payload(state: State, members: dict[str, Any], run: Run) -> tuple[Payload, str]:
     """The data of a notification, and its content type. It shares a stored result."""
-    if payloads.size_of(run.result) > RESULT_BYTES_MAX:
-        content, content_type = payloads.of_members(members)
+    size = payloads.size_of(run.result)
+    if size > RESULT_BYTES_MAX or payloads.is_large(run.result):
+        content, content_type = payloads.of_members({**members, "result_bytes": size})
         return state.store(content), content_type
     before, after, content_type = payloads.around(
         members, "result", run.result, run.result_content_type

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from quorate.cluster import codec
+from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
     Command,
@@ -84,6 +85,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
     SubmitEach,
 )
+from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
 from tests.cluster.state_machine import workload_steps
 
 QUEUES = ("default", "images")
@@ -114,6 +116,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
         if index > count - count // 5:
             commands += store_writes(index, machine)
+        if index > count // 3 and index % 25 == 0:
+            commands += uploading(index)
         if index == count // 2 + 20:  # Whatever the seed, the memory becomes full.
             commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
         if index == count // 2 + 25:
@@ -149,6 +153,18 @@ def _applied(
     machine.apply_entry(commands, index=index, term=1, **times)
     packed = [codec.pack_command(command) for command in commands]
     return codec.pack_entry(cluster_ms, WALL_MS + cluster_ms, [("node1", index, packed)])
+
+
+def uploading(index: int) -> list[Command[Any]]:
+    """Three uploads: one becomes a task, one is dropped, and one expires."""
+    chunk = b"%600d" % index
+    ticket = payloads.ticket("used", payloads.digest_of_chunks([chunk]))
+    new = NewTask.of(f"large{index}", TYPES[0], ticket, "json")
+    return [
+        *(AddChunk("", name, 0, chunk, kept_ms=900) for name in ("used", "dropped", "left")),
+        Submit((new._replace(spec=new.spec._replace(is_large=True)),)),
+        DropUpload("", "dropped"),
+    ]
 
 
 def step_draw(rng: random.Random, index: int, machine: StateMachine) -> Command[Any]:

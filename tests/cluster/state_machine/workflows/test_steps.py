@@ -42,7 +42,7 @@ def test_a_saved_function_keeps_its_outcome_its_times_and_its_code_version(drive
     driver.add("a", saved("f", b"5"), NewStep("g", error="no", exception=b"e"))
 
     now = driver.wall_ms
-    assert driver.page("a").steps == (
+    assert tuple(step[:14] for step in driver.page("a").steps) == (
         ("f", "function", "completed", 1, 1, b"5", JSON, None, None, None, None, now, now, "v7"),
         ("g", "function", "failed", 2, 2, None, None, "no", b"e", None, None, now, now, "v7"),
     )

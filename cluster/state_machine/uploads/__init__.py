@@ -1,0 +1,1 @@
+"""Large data and results: they are written and read in chunks."""

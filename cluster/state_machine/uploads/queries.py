@@ -1,0 +1,66 @@
+"""Reads a task's data or result one chunk at a time."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.registry import answers
+from quorate.cluster.state_machine.scope import Hides, no_queue
+from quorate.cluster.state_machine.state import State
+
+
+class Chunk(NamedTuple):
+    """One chunk. All other fields describe the whole body."""
+
+    queue: str
+    content: bytes | None  # None if the body has no such chunk, or does not exist.
+    chunks: int
+    size: int
+    digest: bytes  # It tells a reader whether the body was replaced between two chunks.
+    content_type: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class GetChunk(Query[Chunk | None]):
+    """A chunk of a body of any size; None if the task does not exist."""
+
+    task_id: str
+    number: int
+    is_result: bool = False
+    step: str | None = None  # Read the result of this step, and not that of the task.
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@answers(GetChunk, scope=no_queue, hides=Hides.ANSWER)
+def get_chunk(state: State, query: GetChunk) -> Chunk | None:
+    """The chunk, if the task exists."""
+    task = state.task(query.namespace, query.task_id)
+    if task is None:
+        return None
+    body = _body_of(task, query)
+    chunks = payloads.chunks_of(body.result)
+    return Chunk(
+        task.spec.queue,
+        state.read(chunks[query.number]) if query.number < len(chunks) else None,
+        len(chunks),
+        payloads.size_of(body.result),
+        payloads.digest_of_chunks(chunks),
+        body.content_type,
+    )
+
+
+def _body_of(task: Task, query: GetChunk) -> StepOutcome:
+    if query.step is not None:
+        own = steps_of(task)
+        step = None if own is None else own.by_name.get(query.step)
+        return StepOutcome() if step is None or step.outcome is None else step.outcome
+    if not query.is_result:
+        return StepOutcome(task.payload, task.spec.content_type)
+    run = task.run
+    return StepOutcome() if run is None else StepOutcome(run.result, run.result_content_type)
