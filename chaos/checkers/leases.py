@@ -238,6 +238,7 @@ def _asked(evidence: Evidence) -> Mapping[str, tuple[_SubQueue, int]]:
             needs = (
                 args.get("type"),
                 tuple(args.get("requires", ())),
+                "upload" in args,  # Large data needs other workers.
                 args.get("tenant"),
                 tuple(sorted(args.get("limits", {}).items())),
             )

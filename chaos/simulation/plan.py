@@ -70,6 +70,7 @@ class Plan:
     late_killers: int = 0  # Tasks that kill their workers after they have run alone for a minute.
     broadcasters: int = 0  # Clients that flood topics, and subscribe to them.
     bytes_per_second: float = BYTES_PER_SECOND  # The speed of a healthy link.
+    uploaders: int = 0  # Clients with large data, and as many workers that take it.
     deployers: int = 0  # Clients that declare and prune limits, queues and schedules.
     # The nodes' disk quotas. Nodes begin with different ones, and each start takes the next.
     disk_quotas: tuple[int, ...] = ()

@@ -31,6 +31,7 @@ from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.step_worker import StepWorker
 from quorate.chaos.simulation.clients.topics import Broadcaster
+from quorate.chaos.simulation.clients.uploads import LargeWorker, Uploader
 from quorate.chaos.simulation.clients.worker import Worker
 from quorate.chaos.simulation.clients.workflow_user import WorkflowUser
 from quorate.chaos.simulation.evidence import evidence_of
@@ -299,6 +300,8 @@ class Simulation:
             (Follower, plan.followers),
             (WorkflowUser, plan.workflow_users),
             (StepWorker, plan.step_workers),
+            (Uploader, plan.uploaders),
+            (LargeWorker, plan.uploaders),
             (Archivist, int(plan.body_bytes > 0)),
         )
         for kind, count in kinds:

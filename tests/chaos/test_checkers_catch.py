@@ -81,7 +81,7 @@ UNSEEN = {
     **{
         name: "the history does not record disk use or large bodies"
         for name, bug in bugs().items()
-        if bug.profile in ("small-quotas", "bodies", "restored-bodies")
+        if bug.profile in ("small-quotas", "bodies", "restored-bodies", "uploads")
     },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",

@@ -20,6 +20,7 @@ from quorate.chaos.simulation.bugs import (
     retries,
     schedules,
     topics,
+    uploads,
     workflows,
 )
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
@@ -39,6 +40,7 @@ SOURCES = (  # Importing these modules fills the catalogue.
     retries,
     schedules,
     topics,
+    uploads,
     workflows,
 )
 

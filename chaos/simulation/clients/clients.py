@@ -28,6 +28,7 @@ from quorate.cluster.state_machine.new_task import (
     Idempotency,
     NewTask,
     Policy,
+    TaskSpec,
     TypeOptions,
     Unique,
     UniqueAmong,
@@ -285,6 +286,8 @@ class Reader(Client):
 def tag_of(command: Command[Any]) -> str | None:
     """Return the string that identifies the client attempt that sent *command*, or None."""
     match command:
+        case Submit((NewTask(spec=TaskSpec(is_large=True)), *_)) | Complete(uploaded_by=str()):
+            return None  # The fields that have the tag otherwise name an upload.
         case Submit((NewTask(extras=Extras(submitted_by=tag)), *_)):
             return tag
         case Register():

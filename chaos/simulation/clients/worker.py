@@ -50,6 +50,7 @@ class Worker(Client):
     pause_seconds = 0.2
     slots = 3
     runs_steps = False
+    takes_large = False
     _sessions = 0
     # The runs that go on while the worker does other work, each with the time at which it ends.
     _going: dict[Lease, float]
@@ -72,6 +73,7 @@ class Worker(Client):
             code_version=version,
             has_child_processes=self.knows(4) and dice(0, worker_id).random() < IN_PROCESSES,
             runs_steps=self.runs_steps and self.knows(STEPS_FROM),
+            takes_large=self.takes_large,
         )
         if not await self._register(register, home):
             return

@@ -183,7 +183,7 @@ class BodyPromises:
 def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Iterator[Finding]:
     """Compare the tasks and leases that clients got with what clients sent, and not with a state.
 
-    `output.py` and `workflows/` do the same for output, logs, steps and signals. No fault has
+    `output.py`, `workflows/` and `uploads.py` do the same for their bodies. No fault has
     damaged the disks of the nodes *intact*.
     """
     asked = [each.asked for each in attempts]
@@ -202,10 +202,12 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
             if not isinstance(got, TaskView | Lease):
                 continue
             task_id, result = (
-                (got.task_id, None) if isinstance(got, Lease) else (got.id, got.result)
+                (got.task_id, None)
+                if isinstance(got, Lease)
+                else (got.id, None if got.result_bytes else got.result)
             )
             if (
-                got.payload != payloads.get(task_id, got.payload)
+                (not got.payload_bytes and got.payload != payloads.get(task_id, got.payload))
                 or (result is not None and (task_id, result) not in results)
                 or (got.progress is not None and (task_id, got.progress) not in reports)
             ):

@@ -19,8 +19,11 @@ from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
+from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Submit
+from quorate.cluster.state_machine.uploads.changes import AddChunk
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal
 
 Finding = tuple[str, str]  # The violated rule, and a description of the violation.
@@ -28,6 +31,7 @@ Finding = tuple[str, str]  # The violated rule, and a description of the violati
 # How many eighths of the room unfinished tasks may fill by each command.
 _EIGHTHS: dict[type, int] = {
     KeepLogs: 4, Fail: 4, Submit: 6, AddSteps: 7, Restart: 7, Signal: 7, Emit: 7, Report: 8,
+    AddChunk: 6,
 }  # fmt: skip
 _RECORD_BYTES_MAX = 10_000  # More than a simulated task needs beside its data.
 
@@ -47,6 +51,8 @@ class _Scan:
         self.tasks = {task.id: _seen(task) for task in state.all_tasks()}
         self.ended = {key: each for key, each in self.tasks.items() if each.has_ended}
         self.used = 2 * state.bytes_used + sum(each.size for each in self.tasks.values())
+        self.uploaded = sum(map(uploads.disk_bytes, state.of(Uploads)))
+        self.used += self.uploaded
         self.other_history = 2 * state.bytes_ended  # All but the bodies of `ended`.
         for shared in state.workflows.shared.values():
             size = disk_use.outcome_bytes(shared.outcome)
@@ -112,6 +118,8 @@ def _growth(before: _Scan, after: _Scan, command: Any) -> int:
     if isinstance(command, Submit):
         added = {new.id: new for new in command.tasks if new.id not in before.tasks}.values()
         return sum(payloads.new_stored_size(new.payload) for new in added if new.id in after.tasks)
+    if isinstance(command, AddChunk):
+        return 0 if command.result_of else after.uploaded - before.uploaded
     old, new = before.tasks.get(command.task_id), after.tasks.get(command.task_id)
     if old is None or new is None:
         return 0

@@ -21,6 +21,7 @@ from quorate.chaos.simulation.invariants.retries import RetryPromises
 from quorate.chaos.simulation.invariants.schedules import SchedulePromises
 from quorate.chaos.simulation.invariants.tenants import TenantTurns
 from quorate.chaos.simulation.invariants.type_options import TypePromises
+from quorate.chaos.simulation.invariants.uploads import UploadPromises
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -149,6 +150,7 @@ class Promises:
         self._retries = RetryPromises(machine)
         self._tenants = TenantTurns(machine)
         self._owners = OwnerPromises(machine)
+        self._uploads = UploadPromises(machine)
         self._disk = DiskPromises(machine)
 
     def before(self) -> None:
@@ -173,6 +175,7 @@ class Promises:
         yield from self._retries.after(answered, events)
         yield from self._tenants.after(events)
         yield from self._owners.after(answered)
+        yield from self._uploads.after(answered, events)
         yield from self._disk.after(answered, events)
         entry = _Entry.of(answered)
         self._losses.hear(answered)
