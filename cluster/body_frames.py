@@ -2,6 +2,9 @@
 
 They can be recognised and read without loading the state. The *live list* has every reference in
 the state once, sorted by number. A frame of *bodies* has references, each followed by its content.
+
+The bodies of archived tasks are too many for the live list. Frames name their *manifests* instead.
+A backup has these bodies at its end, each range after a frame that says how many are *owed*.
 """
 
 from __future__ import annotations
@@ -11,16 +14,25 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, starmap
 
 from quorate.cluster.errors import StorageDamaged
-from quorate.cluster.state_machine.payloads import DIGEST_BYTES, Stored, digest_of
+from quorate.cluster.state_machine import packing
+from quorate.cluster.state_machine.packing import REFERENCE, Manifest, pack_reference
+from quorate.cluster.state_machine.parts import batches
+from quorate.cluster.state_machine.payloads import Stored, digest_of
 
-REFERENCE = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and digest of a body.
 REFERENCES_MAX = 4_096  # In one frame of the live list.
 FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.
 
 # msgpack never uses the byte 0xC1, so no section begins with it.
 _LIVE = b"\xc1L"
 _BODIES = b"\xc1B"
+_MANIFESTS = b"\xc1M"
+_OWED = b"\xc1O"
 PREFIX_BYTES = 2
+
+
+def is_section(frame: bytes) -> bool:
+    """Whether *frame* is none of this module's."""
+    return not frame.startswith(_LIVE[:1])
 
 
 def is_live_list(frame: bytes) -> bool:
@@ -31,11 +43,6 @@ def is_live_list(frame: bytes) -> bool:
 def is_bodies(frame: bytes) -> bool:
     """Whether *frame* carries bodies."""
     return frame.startswith(_BODIES)
-
-
-def pack_reference(stored: Stored) -> bytes:
-    """Pack *stored* as `REFERENCE`. Packed references sort by their numbers."""
-    return REFERENCE.pack(stored.number, stored.size, stored.digest)
 
 
 def unpack_reference(raw: bytes) -> Stored:
@@ -68,10 +75,33 @@ def unpack_live_list(frame: bytes) -> list[Stored]:
         raise StorageDamaged(f"the list of live bodies is damaged: {error}") from error
 
 
+def pack_manifests(manifests: Iterable[Manifest]) -> Iterator[bytes]:
+    """The frames that name *manifests*."""
+    for some in batches(manifests):
+        yield _MANIFESTS + packing.Packer().pack(some)
+
+
+def manifests_in(frame: bytes) -> tuple[Manifest, ...]:
+    """The manifests that any frame names."""
+    return packing.unpack(frame[PREFIX_BYTES:]) if frame.startswith(_MANIFESTS) else ()
+
+
+def pack_owed(count: int) -> bytes:
+    """The frame that announces *count* bodies of archived tasks."""
+    return _OWED + count.to_bytes(4)
+
+
+def is_owed(frame: bytes) -> bool:
+    """Whether *frame* announces bodies."""
+    return frame.startswith(_OWED)
+
+
 def owed_bodies(frame: bytes) -> int:
     """How many bodies any frame lists, less those that it carries. A whole backup sums to 0."""
     if is_live_list(frame):
         return (len(frame) - PREFIX_BYTES) // REFERENCE.size
+    if is_owed(frame):
+        return int.from_bytes(frame[PREFIX_BYTES:])
     count, end = 0, PREFIX_BYTES
     while is_bodies(frame) and end + REFERENCE.size <= len(frame):
         count, end = count + 1, end + REFERENCE.size + REFERENCE.unpack_from(frame, end)[1]

@@ -23,7 +23,6 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields
 from functools import lru_cache
-from itertools import groupby
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
@@ -32,6 +31,7 @@ import msgpack
 import msgspec
 
 from quorate.cluster import body_frames
+from quorate.cluster.bodies.manifests import ManifestIndex
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.field_conversions import (
     NEW_TASKS,
@@ -40,6 +40,7 @@ from quorate.cluster.field_conversions import (
     for_packing,
     for_unpacking,
 )
+from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.handlers import COMMANDS
@@ -54,12 +55,11 @@ from quorate.cluster.state_machine.new_task import (
     values_of_spec,
     without_defaults,
 )
-from quorate.cluster.state_machine.payloads import Joined, Stored
+from quorate.cluster.state_machine.packing import RANGE_BITS, Manifest
+from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.snapshot import reader, writer
 
 ENTRY_VERSION = 1
-STORED_TYPE: Final = 1  # The msgpack extension types of snapshots.
-JOINED_TYPE: Final = 2
 SPECS_REMEMBERED_MAX = 16_384  # The size of the two `TaskSpec` caches (packing and unpacking).
 
 
@@ -157,12 +157,17 @@ def dump_state_machine(machine: StateMachine) -> Iterator[bytes]:
     The state's sections come first, then the live list, then the live bodies that are in no file.
     The state must not change meanwhile, so this runs in a forked child process.
     """
-    packer = _SectionPacker()
+    packer, bodies = packing.Packer(), machine.state.bodies
     for section in writer.dump(machine):
         yield packer.pack(section)
+    if not bodies.is_offline:
+        packer.seen += _unwritten_of_archive(bodies, packer.manifests)
     live = packer.references()
     yield from body_frames.pack_live_list(live)
-    yield from body_frames.pack_bodies(_unwritten(machine.state.bodies, live))
+    yield from body_frames.pack_manifests(packer.manifests)
+    yield from body_frames.pack_bodies(_unwritten(bodies, live))
+    if bodies.is_offline:
+        yield from _all_of_archive(bodies, packer.manifests)
 
 
 class StateMachineLoader:
@@ -184,8 +189,8 @@ class StateMachineLoader:
                 bodies = self._loader.finish().state.bodies
                 for stored, content in body_frames.unpack_bodies(raw):
                     bodies.add(stored, content)
-            elif not body_frames.is_live_list(raw):
-                self._loader.feed(_unpack_section(raw))
+            elif body_frames.is_section(raw):
+                self._loader.feed(packing.unpack(raw))
         except reader.UnknownVersion as error:
             raise UnsupportedVersion(str(error)) from error
         except ValueError as error:
@@ -203,29 +208,6 @@ class StateMachineLoader:
             raise StorageDamaged(f"cannot read the snapshot: {error}") from error
 
 
-class _SectionPacker:
-    """Packs the sections of one snapshot, and notes the references in them."""
-
-    def __init__(self) -> None:
-        self._seen: list[Stored] = []
-
-    def pack(self, values: object) -> bytes:
-        return _pack(values, enc_hook=self._extension)
-
-    def references(self) -> list[Stored]:
-        """Each reference that was packed, once, sorted by number."""
-        self._seen.sort(key=attrgetter("number"))
-        return [stored for stored, _ in groupby(self._seen)]
-
-    def _extension(self, value: object) -> object:
-        if isinstance(value, Stored):
-            self._seen.append(value)
-            return msgspec.msgpack.Ext(STORED_TYPE, body_frames.pack_reference(value))
-        if isinstance(value, Joined):
-            return msgspec.msgpack.Ext(JOINED_TYPE, self.pack(value.parts))
-        raise TypeError(f"a snapshot cannot store a {type(value).__name__}")
-
-
 def _unwritten(bodies: Bodies, live: list[Stored]) -> Iterator[tuple[Stored, bytes]]:
     for stored in live:
         content = bodies.unwritten(stored)
@@ -233,19 +215,28 @@ def _unwritten(bodies: Bodies, live: list[Stored]) -> Iterator[tuple[Stored, byt
             yield stored, content
 
 
-def _unpack_section(raw: bytes) -> Any:
-    try:
-        return msgpack.unpackb(raw, use_list=False, raw=False, ext_hook=_from_extension)
-    except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise ValueError(f"invalid msgpack ({len(raw)} bytes): {error}") from error
+def _unwritten_of_archive(bodies: Bodies, manifests: list[Manifest]) -> list[Stored]:
+    """The unwritten bodies that manifests list, or may list if they are not in memory."""
+    by_range: dict[int, list[Stored]] = {}
+    for stored in bodies.all_unwritten() if manifests else []:
+        by_range.setdefault(stored.number >> RANGE_BITS, []).append(stored)
+    found: list[Stored] = []
+    for manifest in manifests:
+        near = [by_range[each] for each in manifest.ranges if each in by_range]
+        content = bodies.get(manifest.body) if near else None
+        if content is None:
+            found += [each for some in near for each in some if each.number < manifest.body.number]
+        else:
+            found += [each for each in packing.references_in(content) if bodies.unwritten(each)]
+    return found
 
 
-def _from_extension(code: int, raw: bytes) -> object:
-    if code == STORED_TYPE:
-        return body_frames.unpack_reference(raw)
-    if code == JOINED_TYPE:
-        return Joined(_unpack_section(raw))
-    raise ValueError(f"unknown extension type {code}")
+def _all_of_archive(bodies: Bodies, manifests: list[Manifest]) -> Iterator[bytes]:
+    listed = ManifestIndex(manifests)
+    for number in listed.ranges:
+        some = listed.in_range(number, bodies.unwritten)[0]
+        yield body_frames.pack_owed(len(some))
+        yield from body_frames.pack_bodies(_unwritten(bodies, some))
 
 
 def _unpack(raw: Any) -> Any:

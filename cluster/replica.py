@@ -20,16 +20,17 @@ from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import ChangeRefused, MemberUnknown, WireError
 from quorate.cluster.host import Host, RealHost
 from quorate.cluster.raft.interfaces import Timing
+from quorate.cluster.replication.archive_lookups import ArchiveLookups
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
 from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.maintenance import Maintenance
-from quorate.cluster.replication.match_planner import MatchPlanner
 from quorate.cluster.replication.membership_changes import MembershipChanges
-from quorate.cluster.replication.proposals import Proposals
+from quorate.cluster.replication.proposals import Proposal, Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters, ReadIndex
+from quorate.cluster.replication.reading_planner import ReadingPlanner, all_work
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.replication.status import ClusterStatus, Usage, View, usage
 from quorate.cluster.replication.upgrade import check_version
@@ -107,12 +108,7 @@ class Replica:
         self.bodies = self._snapshots.bodies
         self.reads = BodyReads(machine, self.bodies.load)
         self._planners = self._open_planners()
-        self._proposals = Proposals(
-            driver,
-            backlog=self._backlog,
-            sequencer=self._sequencer,
-            origin=f"{settings.node_id}/{host.token()}",  # Different after each start.
-        )
+        self._proposals = self._open_proposals(host)
         self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings.disk_bytes_max)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
         self._was_serving = False
@@ -547,13 +543,32 @@ class Replica:
             membership_changes=self._membership_changes,
             upgrade=self._upgrade,
             key_retention_ms=round(self.settings.idempotency_seconds * 1000),
+            archive=self.settings.archive,
+        )
+
+    def _open_proposals(self, host: Host) -> Proposals:
+        def propose(proposal: Proposal) -> None:
+            self._proposals.enqueue(proposal)
+
+        return Proposals(
+            self._driver,
+            backlog=self._backlog,
+            sequencer=self._sequencer,
+            origin=f"{self.node_id}/{host.token()}",  # Different after each start.
+            look_up=ArchiveLookups(self.reads, propose, self._snapshots.run).start,
         )
 
     def _open_planners(self) -> tuple[Planner, ...]:
         machine, sequencer = self.machine, self._sequencer
         return (
             SchedulePlanner(machine, sequencer=sequencer, clock=self._clock),
-            MatchPlanner(machine, sequencer=sequencer, reads=self.reads, on_failure=self.failed),
+            ReadingPlanner(
+                machine,
+                all_work(lambda: self.bodies.lost),
+                sequencer=sequencer,
+                reads=self.reads,
+                on_failure=self.failed,
+            ),
         )
 
     def _snapshot_installed(self, place: SnapshotPoint) -> None:

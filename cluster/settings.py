@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.cluster.raft.log import SEGMENT_BYTES
+from quorate.cluster.state_machine.records.archive import DEFAULT_SETTINGS, ArchiveSettings
 from quorate.cluster.state_machine.records.idempotency import REMEMBERED_MS
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.transport.auth import TlsFiles
@@ -63,6 +64,7 @@ class ReplicaSettings:
     pack_bytes: int = PACK_BYTES  # New bodies are written to a file once they have this size.
     body_cache_bytes: int = BODY_CACHE_BYTES  # How much memory holds recently used bodies.
     erase_seconds: float = ERASE_SECONDS  # Deleted data leaves all files within this time.
+    archive: ArchiveSettings = DEFAULT_SETTINGS  # The leader's apply.
     # Limits for commands that are not applied yet: see `replication/admission.py`.
     backlog_commands: int = BACKLOG_COMMANDS
     backlog_bytes: int = BACKLOG_BYTES

@@ -1,8 +1,8 @@
 """Makes a node's packs agree with its snapshots: deletes dead bodies, and fetches missing ones.
 
-No references are counted. A command never contains one, so the state can refer only to bodies that
-its last snapshot lists, and to newer ones. All others are dead, unless an older snapshot that is
-still being read lists them.
+No references are counted. A command never brings a dead one back, so the state can refer only to
+bodies that its last snapshot or that snapshot's manifests list, and to newer ones. All others are
+dead, unless an older snapshot that is still being read lists them.
 """
 
 from __future__ import annotations
@@ -12,11 +12,12 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from quorate.cluster.bodies.live_list import LiveList
-from quorate.cluster.bodies.pack import Pack, size_of
+from quorate.cluster.bodies.pack import Pack, References, size_of
 from quorate.cluster.bodies.peers import Run
 from quorate.cluster.bodies.store import BodyStore, Shortfall
 from quorate.cluster.errors import StorageError
-from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.packing import pack_reference
+from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 logger = logging.getLogger(__name__)
 
@@ -46,6 +47,9 @@ class Collector:
         self._is_due = self._is_running = False
         self._erasures_due = 0
         self._reported: set[Pack] = set()
+        # The live share of each pack, and what it depends on. For most packs, that stays.
+        self._judged: dict[Pack, tuple[bytes, float]] = {}
+        self._has_guessed = False  # Whether it has kept bodies because of an unreadable manifest.
         self.missing: set[Stored] = set()  # The live bodies that the last repair could not get.
         store.on_missed = self.start
 
@@ -105,9 +109,11 @@ class Collector:
             lists = await self._read_lists()
             if not lists:
                 return Shortfall(set(), set())
+            still = set() if self._has_guessed else self._judged.keys() & self._packs.all
+            self._judged, self._has_guessed = {pack: self._judged[pack] for pack in still}, False
             await self._release_dead(lists)
             await self._delete_dead(lists, dead_share_max=0 if erasures else DEAD_SHARE_MAX)
-        if len(lists) == 1:
+        if len(lists) == 1 and not self._has_guessed:
             self._erasures_due -= erasures
         is_expected = bool(self._packs.damaged or self.missing)
         short = await self._store.complete(lists[-1])
@@ -121,7 +127,7 @@ class Collector:
 
     async def _release_dead(self, lists: Sequence[LiveList]) -> None:
         waiting = list(self._store.memory.waiting)
-        needed = set(await self._store.on_thread(_needed, waiting, lists))
+        needed = set(await self._store.on_thread(self._kept, waiting, lists))
         for stored in waiting:
             if stored not in needed:
                 self._store.memory.release(stored)
@@ -151,11 +157,28 @@ class Collector:
         may_stay = pack.size >= SMALL_SHARE * self._store.pack_bytes
         if may_stay and pack.holds_exactly(lists[-1].references.between(pack.first, pack.last)):
             return None
+        users = _users_of(pack, lists)
+        judged_for, live_share = self._judged.get(pack, (b"", 0.0))
+        if may_stay and judged_for == users and live_share >= 1 - dead_share_max:
+            return None
         bodies = list(self._packs.references(pack) or ())
-        kept = _needed(bodies, lists)
-        is_full = size_of(kept) >= (1 - dead_share_max) * size_of(bodies)
-        is_damaged = not bodies or pack in self._packs.damaged  # See `_remove_replaced`.
-        return None if is_damaged or (may_stay and is_full) else kept
+        kept = self._kept(bodies, lists)
+        if not bodies or pack in self._packs.damaged:  # See `_remove_replaced`.
+            return None
+        live_share = size_of(kept) / size_of(bodies)
+        self._judged[pack] = users, live_share
+        return None if may_stay and live_share >= 1 - dead_share_max else kept
+
+    def _kept(self, bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:
+        """Those of *bodies* that are live. All count as live if a manifest is unreadable."""
+        needed = set(_needed(bodies, lists))
+        numbers = [stored.number for stored in bodies if stored not in needed]
+        for live in lists if numbers else ():
+            read = self._store.reader_for(live)
+            archived, is_whole = live.archived.between(min(numbers), max(numbers), read)
+            needed.update(archived if is_whole else bodies)
+            self._has_guessed |= not is_whole
+        return [stored for stored in bodies if stored in needed]
 
     async def _rewrite(self, group: list[tuple[Pack, list[Stored]]]) -> None:
         def rewrite() -> None:
@@ -173,12 +196,26 @@ class Collector:
     def _remove_replaced(self, live: LiveList) -> None:
         """Delete each damaged pack once the live bodies of its range are in other files."""
         for pack in sorted(self._packs.damaged & self._reported):
-            lacking = self._packs.lacking(live.references.between(pack.first, pack.last))
+            read = self._store.reader_for(live)
+            archived, is_whole = live.archived.between(pack.first, pack.last, read)
+            lacking = [
+                *self._packs.lacking(live.references.between(pack.first, pack.last)),
+                *self._packs.lacking(References.of(archived)),
+            ]
             # The next snapshot carries a body again only if it is still unwritten.
             waiting = self._store.memory.waiting
             is_replaced = all(each in live.carried and each in waiting for each in lacking)
-            if is_replaced and pack.last <= live.newest_body:
+            if is_replaced and is_whole and pack.last <= live.newest_body:
                 self._packs.remove(pack)
+
+
+def _users_of(pack: Pack, lists: Sequence[LiveList]) -> bytes:
+    """A digest of all that decides which bodies of *pack* are live."""
+    parts = [min(lists[-1].newest_body, pack.last).to_bytes(8)]
+    for live in lists:
+        parts.append(live.references.between(pack.first, pack.last).raw)
+        parts += map(pack_reference, live.archived.near(pack.first, pack.last))
+    return digest_of(b"".join(parts))
 
 
 def _needed(bodies: Collection[Stored], lists: Sequence[LiveList]) -> list[Stored]:

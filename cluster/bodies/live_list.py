@@ -9,7 +9,9 @@ from typing import Self
 import msgpack
 
 from quorate.cluster import body_frames
+from quorate.cluster.bodies.manifests import ManifestIndex
 from quorate.cluster.bodies.pack import References
+from quorate.cluster.state_machine.packing import Manifest
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.snapshot.format import HEADER
 
@@ -24,6 +26,7 @@ class LiveList:
         self.newest_body = 0  # The snapshot says nothing about bodies with higher numbers.
         self.carried: dict[Stored, bytes] = {}  # The bodies that are in the snapshot itself.
         self._parts: list[bytes] = []
+        self._manifests: list[Manifest] = []
         self._frames = 0
 
     @classmethod
@@ -44,9 +47,16 @@ class LiveList:
             self._parts.append(frame[body_frames.PREFIX_BYTES :])
         elif body_frames.is_bodies(frame):
             self.carried.update(body_frames.unpack_bodies(frame))
+        else:
+            self._manifests += body_frames.manifests_in(frame)
+
+    @cached_property
+    def archived(self) -> ManifestIndex:
+        """The lists of the bodies to which archived tasks refer."""
+        return ManifestIndex(self._manifests)
 
     @cached_property
     def references(self) -> References:
-        """All bodies to which the state refers."""
+        """All bodies to which the state itself refers, and all that the snapshot carries."""
         parts, self._parts = self._parts, []
         return References(b"".join(parts))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import tempfile
 import weakref
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from pathlib import Path
 from typing import IO
 
@@ -18,13 +19,17 @@ from quorate.cluster.bodies.packs import PackReader
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files
 from quorate.cluster.state_machine.bodies import Bodies
+from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import Stored
 
+_PLACE_BITS = 7
 _SPOOLED_BYTES = 16 * 1024 * 1024
 
 
 class OfflineBodies(Bodies, ABC):
     """A query for a missing body raises `StorageDamaged`. A snapshot leaves it out."""
+
+    is_offline = True
 
     def get(self, stored: Stored) -> bytes:
         content = self.unwritten(stored)
@@ -58,7 +63,8 @@ class BackupBodies(OfflineBodies):
 
     def __init__(self, path: Path | None) -> None:
         super().__init__()
-        self.offsets: dict[Stored, int] = {}
+        # Each reference and its offset, by the high bits of its number. There may be millions.
+        self._places: defaultdict[int, bytearray] = defaultdict(bytearray)
         self.missing = 0  # How many bodies the backup lists, but does not carry.
         self._is_copy = path is None
         self._file: IO[bytes] = (
@@ -73,13 +79,17 @@ class BackupBodies(OfflineBodies):
             self._file.write(frame)
         offset += body_frames.PREFIX_BYTES
         for stored, _ in body_frames.unpack_bodies(frame):
-            self.offsets[stored] = offset + body_frames.REFERENCE.size
-            offset = self.offsets[stored] + stored.size
+            offset += REFERENCE.size
+            self._places[stored.number >> _PLACE_BITS] += pack_reference(stored) + offset.to_bytes(
+                8
+            )
+            offset += stored.size
 
     def _read(self, stored: Stored) -> bytes | None:
-        if stored not in self.offsets:
+        rest = self._places[stored.number >> _PLACE_BITS].partition(pack_reference(stored))[2]
+        if not rest:
             return None
-        self._file.seek(self.offsets[stored])
+        self._file.seek(int.from_bytes(rest[:8]))
         content = self._file.read(stored.size)
         if not is_intact(stored, content):
             raise StorageDamaged("the backup has changed while it was read")

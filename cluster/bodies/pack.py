@@ -16,9 +16,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, starmap
 from typing import NamedTuple
 
-from quorate.cluster.body_frames import REFERENCE, pack_reference
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files
+from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 _MAGIC = b"QPK1"
@@ -32,6 +32,11 @@ class References:
 
     def __init__(self, raw: bytes) -> None:
         self.raw = raw
+
+    @classmethod
+    def of(cls, bodies: Iterable[Stored]) -> References:
+        """Pack *bodies*, which are sorted."""
+        return cls(b"".join(map(pack_reference, bodies)))
 
     def __len__(self) -> int:
         return len(self.raw) // REFERENCE.size
@@ -96,7 +101,7 @@ def listed(files: Files) -> Iterator[Pack]:
 def encode(bodies: Mapping[Stored, bytes]) -> tuple[Pack, Iterator[bytes]]:
     """The pack of at least one body, and its bytes in parts."""
     order = sorted(bodies, key=pack_reference)
-    table = References(b"".join(map(pack_reference, order)))
+    table = References.of(order)
     header = _HEADER.pack(_MAGIC, len(table.raw))
 
     def parts() -> Iterator[bytes]:

@@ -17,7 +17,7 @@ from quorate.cluster.bodies.pack import Pack, References, Table
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.raft.storage import Files, Storage
-from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.payloads import Stored, digest_of
 
 TABLES_MAX = 32  # How many tables stay in memory. One has at most about 1 MiB.
 # Other errors, such as a lack of file descriptors, say nothing about the file.
@@ -31,6 +31,7 @@ class PackReader:
         self._files = files
         self.all = tuple(format_.listed(files))  # Sorted. It is replaced, and never changed.
         self.damaged: set[Pack] = set()
+        self._answers: dict[Pack, tuple[bytes, bytes]] = {}
         self._table = lru_cache(TABLES_MAX)(partial(Table, files))
 
     @property
@@ -82,12 +83,23 @@ class PackReader:
             if pack.holds_exactly(some):
                 held[start : start + len(some)] = b"\1" * len(some)
                 continue
-            listed = set(self.references(pack) or ())
-            for position, stored in enumerate(some, start):
-                held[position] |= stored in listed
+            for position, is_held in enumerate(self._holds(pack, some), start):
+                held[position] |= is_held
         if all(held):
             return References(b"")
         return References(b"".join([wanted[at] for at, is_held in enumerate(held) if not is_held]))
+
+    def _holds(self, pack: Pack, some: References) -> bytes:
+        """For each of *some*, whether *pack* lists it. Each collection repeats this question."""
+        question = digest_of(some.raw)
+        asked, answer = self._answers.get(pack, (b"", b""))
+        if asked != question:
+            table = self.references(pack)
+            listed = set(table or ())
+            answer = bytes([stored in listed for stored in some])
+            if table is not None:
+                self._answers[pack] = question, answer
+        return answer
 
     def _read_from(self, pack: Pack, stored: Stored) -> dict[Stored, bytes]:
         with self._noting_damage(pack):
@@ -183,3 +195,5 @@ class Packs(PackReader):
         former = {each for each in self.all if each.name == name}
         self.all = tuple(sorted([*(each for each in self.all if each.name != name), *instead]))
         self.damaged -= former
+        for pack in former:
+            self._answers.pop(pack, None)

@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 from quorate.cluster.bodies import pack
 from quorate.cluster.bodies.pack import References
-from quorate.cluster.body_frames import REFERENCE, pack_reference
 from quorate.cluster.errors import WireError
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.state_machine.payloads import STORED_FROM, Stored
 from quorate.cluster.transport.wire import Channel
 

@@ -13,8 +13,9 @@ from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
 from quorate.cluster.bodies.live_list import LiveList
+from quorate.cluster.bodies.manifests import Read
 from quorate.cluster.bodies.memory import RecentBodies
-from quorate.cluster.bodies.pack import batches
+from quorate.cluster.bodies.pack import References, batches
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.bodies.peers import Peers, Run
 from quorate.cluster.errors import StorageError
@@ -63,6 +64,8 @@ class BodyStore:
         self.peers = Peers(driver, machine, read=self._read, run=run)
         self.deleting = asyncio.Lock()  # Hold it to keep all packs.
         self.lost: set[Stored] = set()  # Live bodies that no member had at the last repair.
+        # For each range, the manifests whose bodies are known to be here. Damage resets this.
+        self.checked: dict[int, set[Stored]] = {}
         self.on_missed: Callable[[], None] = lambda: None
         self._run = run
         self._loop = asyncio.get_running_loop()
@@ -100,10 +103,34 @@ class BodyStore:
         Raises:
             OSError: a pack cannot be written.
         """
-        short = Shortfall(set(), set())
+        short = await self._complete(live.references, live, Shortfall(set(), set()), first)
+        if first is not None or short.restored or self.packs.damaged:
+            self.checked.clear()
+        ranges, read = live.archived.ranges, self.reader_for(live)
+        self.checked = {number: each for number, each in self.checked.items() if number in ranges}
+        for number, manifests in ranges.items():
+            if first in short.silent or self.checked.get(number, set()).issuperset(manifests):
+                continue
+            bodies, is_whole = await self.on_thread(live.archived.in_range, number, read)
+            short = await self._complete(References.of(bodies), live, short, first)
+            if is_whole and first is None and short.bodies.isdisjoint(bodies):
+                self.checked[number] = set(manifests)
+        return short
+
+    def reader_for(self, live: LiveList) -> Read:
+        """A blocking function that reads a body of the snapshot from this node."""
+        return lambda stored: (
+            live.carried.get(stored)
+            or self.memory.get(stored)
+            or self.packs.read([stored]).get(stored)
+        )
+
+    async def _complete(
+        self, wanted: References, live: LiveList, short: Shortfall, first: str | None
+    ) -> Shortfall:
         # These may be written while the packs are searched.
         waiting = live.carried.keys() & self.memory.waiting.keys()
-        unpacked = await self.on_thread(self.packs.lacking, live.references)
+        unpacked = await self.on_thread(self.packs.lacking, wanted)
         lacking = (stored for stored in unpacked if stored not in waiting)
         for batch in batches(self._not_carried(lacking, live), self.pack_bytes):
             found = await self._read_here(batch)
@@ -133,6 +160,7 @@ class BodyStore:
     async def _read(self, bodies: Sequence[Stored]) -> dict[Stored, bytes]:
         found = await self._read_here(bodies)
         if any(stored not in found and stored not in self.lost for stored in bodies):
+            self.checked.clear()
             self.on_missed()
         return found
 

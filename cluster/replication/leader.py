@@ -56,6 +56,9 @@ class Duty(IntEnum):
     MAINTENANCE = 2
     SCHEDULES = 3
     MATCHES = 5
+    ARCHIVE_ACTIONS = 6
+    ARCHIVE_REMOVALS = 7
+    ARCHIVE_DEPENDENCIES = 8
 
 
 class Planner(Protocol):

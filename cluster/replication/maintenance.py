@@ -16,9 +16,11 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.leader import Duty, Sequencer
 from quorate.cluster.replication.membership_changes import MembershipChanges
 from quorate.cluster.replication.upgrade import Upgrade
+from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Command, Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, ArchiveSettings
 from quorate.cluster.state_machine.records.idempotency import KEY_RETENTION_FROM
 from quorate.cluster.state_machine.scheduling.commands import ResumeNode, SuspendNode
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
@@ -48,6 +50,7 @@ class Maintenance:
         membership_changes: MembershipChanges,
         upgrade: Upgrade,
         key_retention_ms: int,
+        archive: ArchiveSettings,
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
@@ -57,6 +60,7 @@ class Maintenance:
         self._membership_changes = membership_changes
         self._upgrade = upgrade
         self._key_retention_ms = key_retention_ms
+        self._archive = archive
         self._loop = asyncio.get_running_loop()
         self._heard: dict[str, float] = {}  # The event-loop time of each node's last message.
         self._began = 0.0
@@ -87,6 +91,7 @@ class Maintenance:
             self._upgrade.decision()
             or self._suspension(now)
             or self._key_retention()
+            or self._archive_settings()
             or self._tick_if_quiet(now)
         )
         if decision is not None:
@@ -130,6 +135,10 @@ class Maintenance:
         if is_set or self._machine.version < KEY_RETENTION_FROM:
             return None
         return SetKeyRetention(self._key_retention_ms)
+
+    def _archive_settings(self) -> SetArchive | None:
+        is_set = self._machine.state.archive.settings == self._archive
+        return None if is_set or self._machine.version < ARCHIVE_FROM else SetArchive(self._archive)
 
     def _tick_if_quiet(self, now: float) -> Tick | None:
         """Record cluster time in the log if tasks wait and nothing else writes entries.

@@ -21,7 +21,7 @@ refuse the submissions and accept the rest. Submissions are sent last.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from quorate.cluster import codec
@@ -31,7 +31,7 @@ from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.leader import ForwardedBatch, Sequencer
 from quorate.cluster.results import Committed
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.registry import Traffic
 from quorate.cluster.transport.connection import PeerConnection
@@ -61,6 +61,9 @@ class Proposal:
             self.future.set_exception(error)
 
 
+LookUp = Callable[[Proposal, Committed[NotLookedUp]], asyncio.Future[None]]  # `archive_lookups.py`.
+
+
 class SentBatch:
     """A numbered batch of commands that was sent to the leader of *term*."""
 
@@ -78,13 +81,20 @@ class Proposals:
     """This node's proposals whose outcome is not known yet."""
 
     def __init__(
-        self, driver: Driver, *, backlog: Backlog, sequencer: Sequencer, origin: str
+        self,
+        driver: Driver,
+        *,
+        backlog: Backlog,
+        sequencer: Sequencer,
+        origin: str,
+        look_up: LookUp,
     ) -> None:
         self.origin = origin  # Identifies this process in log entries.
         self._driver = driver
         self._engine = driver.engine
         self._backlog = backlog  # Counts each proposal from `add` until it commits or fails.
         self._sequencer = sequencer
+        self._look_up = look_up
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Traffic, list[Proposal]] = {Traffic.UPKEEP: [], Traffic.SUBMISSION: []}
         self._sent: dict[int, SentBatch] = {}  # Sent batches by number, oldest first.
@@ -105,10 +115,16 @@ class Proposals:
         self.check_backlog(traffic)
         packed = codec.pack_command(command)
         proposal = Proposal(packed, self._loop.create_future(), self._loop.time() + timeout_seconds)
-        self._backlog.add(1, len(packed))
+        self.enqueue(proposal, traffic)
+        return proposal.future
+
+    def enqueue(self, proposal: Proposal, traffic: Traffic = Traffic.UPKEEP) -> None:
+        """Send a proposal that was admitted."""
+        self._backlog.add(1, len(proposal.packed))
         self._waiting[traffic].append(proposal)
         self.dispatch_soon()
-        return proposal.future
+        if self._is_stopped:
+            self.expire(float("inf"))
 
     def check_backlog(self, traffic: Traffic) -> None:
         """Check this node's own backlog and, on the leader, the backlog of all nodes' commands.
@@ -198,8 +214,17 @@ class Proposals:
             return
         self._ended(batch.proposals)
         for place, proposal in enumerate(batch.proposals):
-            if not proposal.future.done():
-                proposal.future.set_result(Committed(replies[place], index, term))
+            if proposal.future.done():
+                continue
+            committed = Committed(replies[place], index, term)
+            if type(replies[place]) is NotLookedUp:
+                self._begin_lookup(proposal, committed)
+            else:
+                proposal.future.set_result(committed)
+
+    def _begin_lookup(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> None:
+        self._backlog.add(1, len(proposal.packed))
+        self._look_up(proposal, committed).add_done_callback(lambda _: self._ended([proposal]))
 
     def message(self, peer: str, content: list[Any]) -> None:
         """Process a message from another node: a batch of commands, or the refusal of a batch.

@@ -37,6 +37,7 @@ from quorate.cluster.snapshots.scrubber import Scrubber
 from quorate.cluster.snapshots.sender import SnapshotSender
 from quorate.cluster.snapshots.turns import IDLE, WAITING, WRITING, SnapshotTurns
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.memory.disk_quota import stored_bytes
 from quorate.cluster.state_machine.payloads import STORED_FROM
 
 logger = logging.getLogger(__name__)
@@ -84,7 +85,7 @@ class Snapshots:
         self._loop = asyncio.get_running_loop()
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
-        self._stored_then = machine.state.disk.bytes_used  # When the last snapshot began.
+        self._stored_then = stored_bytes(machine.state)  # When the last snapshot began.
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
         self._is_stopped = False
@@ -195,7 +196,7 @@ class Snapshots:
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
-        deleted = self._stored_then - self._machine.state.disk.bytes_used
+        deleted = self._stored_then - stored_bytes(self._machine.state)
         return max(
             deleted / max(settings.snapshot_bytes, size, DELETED_PACKS * settings.pack_bytes),
             grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
@@ -206,7 +207,7 @@ class Snapshots:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
-        self._stored_then = self._machine.state.disk.bytes_used
+        self._stored_then = stored_bytes(self._machine.state)
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
         self._pace = Pace()
@@ -395,7 +396,7 @@ class Snapshots:
             reach("snapshot.machine_replaced")
             self._engine.installed(*place)
             self._taken_at_index = place.log_index
-            self._stored_then = self._machine.state.disk.bytes_used
+            self._stored_then = stored_bytes(self._machine.state)
             reach("snapshot.installed")
             self._on_installed(place)
             logger.info("installed a snapshot at %d", place.log_index)

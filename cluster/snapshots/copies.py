@@ -11,7 +11,7 @@ import errno
 import logging
 import os
 import stat
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
@@ -32,6 +32,7 @@ from quorate.cluster.snapshots.file import (
     frame,
     index_of,
 )
+from quorate.cluster.state_machine.payloads import Stored
 
 logger = logging.getLogger(__name__)
 
@@ -61,16 +62,30 @@ class SnapshotCopy:
             yield start + frame(content)
             start = b""
         wanted = (stored for stored in live.references if stored not in live.carried)
-        for batch in batches(wanted, READ_BYTES):
-            found = await self._bodies.load(batch, timeout_seconds=FETCH_SECONDS)
-            for stored in batch:
-                if stored not in found and stored not in self._bodies.lost:
-                    raise StorageError(f"body {stored.number} cannot be read from any node")
-            for content in body_frames.pack_bodies(found.items()):
-                yield frame(content)
+        async for part in self._with_bodies(wanted):
+            yield part
+        for number, manifests in live.archived.ranges.items():
+            read = live.carried | await self._load([m for m in manifests if m not in live.carried])
+            archived, _ = await self._bodies.on_thread(live.archived.in_range, number, read.get)
+            archived = [stored for stored in archived if stored not in live.carried]
+            yield frame(body_frames.pack_owed(len(archived)))
+            async for part in self._with_bodies(archived):
+                yield part
         if self._bodies.lost:
             logger.error("the backup lacks %d bodies that no member has", len(self._bodies.lost))
         yield END
+
+    async def _with_bodies(self, bodies: Iterable[Stored]) -> AsyncIterator[bytes]:
+        for batch in batches(bodies, READ_BYTES):
+            for content in body_frames.pack_bodies((await self._load(batch)).items()):
+                yield frame(content)
+
+    async def _load(self, bodies: list[Stored]) -> dict[Stored, bytes]:
+        found = await self._bodies.load(bodies, timeout_seconds=FETCH_SECONDS)
+        for stored in bodies:
+            if stored not in found and stored not in self._bodies.lost:
+                raise StorageError(f"body {stored.number} cannot be read from any node")
+        return found
 
     async def file_parts(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes in order.

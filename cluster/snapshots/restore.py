@@ -171,7 +171,7 @@ def _moved_to_packs(frames: Iterator[bytes], packs: Packs) -> Iterator[bytes]:
     size = 0
     for frame in frames:
         if not body_frames.is_bodies(frame):
-            yield frame
+            yield from () if body_frames.is_owed(frame) else (frame,)
             continue
         bodies.update(body_frames.unpack_bodies(frame))
         size += len(frame)

@@ -6,6 +6,7 @@ versions depend on it, so add a new part at the end.
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.archiving.part import ARCHIVE
 from quorate.cluster.state_machine.disk.part import DISK
 from quorate.cluster.state_machine.events_part import EVENTS
 from quorate.cluster.state_machine.flow_control.part import LIMITS, SAVINGS
@@ -34,6 +35,7 @@ PARTS = Parts(
     TASKS,
     EVENTS,
     WORKERS,
+    ARCHIVE,  # Its timer must come before eviction. Released versions have none of its work.
     STORE,  # It decides whether a value is evicted before a task. No released version has it.
     EVICTION,
     OPERATIONS,

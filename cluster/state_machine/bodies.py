@@ -16,8 +16,14 @@ class Bodies:
     No method may wait for I/O.
     """
 
+    is_offline = False  # Whether `unwritten` reads files, so that a snapshot carries every body.
+
     def __init__(self) -> None:
         self._contents: dict[Stored, bytes] = {}
+
+    def all_unwritten(self) -> list[Stored]:
+        """The bodies that are only in memory."""
+        return list(self._contents)
 
     def add(self, stored: Stored, content: bytes) -> None:
         """Keep a body of the entry that is being applied, or of the snapshot being loaded."""

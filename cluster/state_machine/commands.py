@@ -67,6 +67,18 @@ class Refused(NamedTuple):
     cause: tuple[Any, ...] = ()
 
 
+class NotLookedUp(Exception):
+    """A command needs rows of the archive, and has changed nothing: see `archive/lookups.py`.
+
+    Its handler raises this, which then is its reply. No caller of the replica gets it.
+    """
+
+    def __init__(self, names: tuple[str, ...], *, needs_whole_rows: bool) -> None:
+        super().__init__(names)
+        self.names = names
+        self.needs_whole_rows = needs_whole_rows
+
+
 def too_early(version: int, what: str, since: int) -> Refused:
     """The refusal of something that the state machine *version* in use does not have."""
     detail = f"the cluster uses version {version} of its rules; {what} needs version {since}"

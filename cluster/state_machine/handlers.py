@@ -1,6 +1,10 @@
 """Imports every module that declares a command or a query, which completes the registry."""
 # ruff: noqa: F401 - importing a module makes its declarations.
 
+import quorate.cluster.state_machine.archive.commands
+import quorate.cluster.state_machine.archiving.awaited
+import quorate.cluster.state_machine.archiving.part
+import quorate.cluster.state_machine.archiving.removals
 import quorate.cluster.state_machine.calendar
 import quorate.cluster.state_machine.disk.part
 import quorate.cluster.state_machine.event_queries
@@ -8,6 +12,7 @@ import quorate.cluster.state_machine.flow_control.changes
 import quorate.cluster.state_machine.flow_control.pauses
 import quorate.cluster.state_machine.flow_control.queries
 import quorate.cluster.state_machine.general_commands
+import quorate.cluster.state_machine.operations.archived_tasks
 import quorate.cluster.state_machine.operations.bulk_operations
 import quorate.cluster.state_machine.operations.queries
 import quorate.cluster.state_machine.operations.text_matches

@@ -28,7 +28,7 @@ from typing import Any, NamedTuple, TypeVar
 from quorate.cluster.state_machine import calendar, timers
 from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.memory.freeing import free_gradually
@@ -187,7 +187,11 @@ class StateMachine:
         replies = []
         fresh = state.groups.fresh
         for command in commands:
-            replies.append(COMMANDS[type(command)].handler(state, command))
+            try:
+                replies.append(COMMANDS[type(command)].handler(state, command))
+            except NotLookedUp as needs:
+                state.actor = None
+                replies.append(needs.with_traceback(None))
             if fresh:
                 scheduler.match(state)
         timers.run_timers(state)

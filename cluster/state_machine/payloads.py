@@ -255,6 +255,12 @@ def contains(payload: bytes, content_type: str | None, text: str) -> bool:
     return _is_in_json(needle, in_json)
 
 
+def literal(text: str) -> bytes | None:
+    """Bytes that every payload has for which `contains` holds; None if there are none."""
+    needle = _needle(text)
+    return None if needle.may_be_number or needle.plain != needle.in_json else needle.plain
+
+
 def unpacked_bytes(payload: bytes, content_type: str | None, text: str) -> int:
     """How many bytes `contains` has to unpack, which is much slower than searching them."""
     if content_type != MSGPACK:

@@ -26,6 +26,7 @@ from quorate.cluster.state_machine.payloads import (
     Stored,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.archive import Archive, Found, TaskClass
 from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
@@ -58,6 +59,7 @@ class State:
         "_on_opened",
         "_reader",
         "actor",
+        "archive",
         "bodies",
         "bytes_ended",
         "bytes_used",
@@ -71,6 +73,7 @@ class State:
         "heartbeat_ms",
         "keys",
         "lease_ms",
+        "looked_up",
         "lost",
         "machine_version",
         "memory_bytes_max",
@@ -141,6 +144,8 @@ class State:
         self.dated: Ordered[Task] = Ordered(by_timer)  # Tasks with a timer in calendar time.
         self.keys = Keys()
         self.disk = DiskUse()
+        self.archive = Archive()
+        self.looked_up: dict[str, Found] = {}  # The rows that the current command carries, by name.
         self.type_options = OptionsByType()
         self.unique_tasks = UniqueTasks()
         self.workflows = Workflows()
@@ -154,6 +159,10 @@ class State:
         """What the state keeps of a body that it has accepted: a reference, unless it is small."""
         if len(content) <= INLINE_BYTES_MAX or self.machine_version < STORED_FROM:
             return content
+        return self.store_outside(content)
+
+    def store_outside(self, content: bytes) -> Stored:
+        """Like `store`, however small the body is."""
         self.newest_body += 1
         stored = Stored(self.newest_body, len(content), payloads.digest_of(content))
         self.bodies.add(stored, content)
@@ -177,10 +186,21 @@ class State:
         """The content of *payload*, for a view or a search: see `Reader.read`."""
         if isinstance(payload, bytes):
             return payload
+        return self._open_reader().read(payload)
+
+    def read_archive(self, stored: Stored) -> bytes:
+        """Like `read`, for a block or a page of the index. `has_read` does not count these."""
+        reader = self._open_reader()
+        size = reader.size
+        content = reader.read(stored)
+        reader.size = size
+        return content
+
+    def _open_reader(self) -> Reader:
         if self._reader is None:
             assert self._loaded is not None, "only a query may read a stored body"
             self._reader = Reader(self.bodies, self._loaded)
-        return self._reader.read(payload)
+        return self._reader
 
     def has_read(self, size: int) -> bool:
         """Whether the stored bodies that the current query needs have more than *size* bytes."""
@@ -205,7 +225,7 @@ class State:
         return spec
 
     def task(self, namespace: str, task_id: str) -> Task | None:
-        """The task, if it exists."""
+        """The task, if it is in memory. `archive/lookups.py` also finds archived ones."""
         namespace_record = self.namespaces.get(namespace)
         return None if namespace_record is None else namespace_record.tasks.get(task_id)
 
@@ -311,6 +331,15 @@ class State:
             run.timeline = event_history.extended(timeline, entry)
             self.bytes_used += sizes.timeline_bytes(run.timeline)
             self.bytes_used -= sizes.timeline_bytes(timeline)
+
+    def removed_archived(
+        self, task_id: str, of: TaskClass, schedule: str | None, why: str | None
+    ) -> None:
+        """Add the event for a task that was removed from the archive."""
+        now = self.now
+        place = now.index, len(self.events), now.term, now.cluster_ms
+        task = "removed", task_id, of.queue, of.status, None, None, None, why, None, schedule, None
+        self.events.append(_new(Event, (*place, *task)))
 
     def happened_to_worker(self, kind: str, worker: Worker) -> None:
         """Add an event for a worker's transition. Call this after the worker has changed."""

@@ -39,6 +39,7 @@ Version 4:
   `Offer` has none, and the leader searches them for bulk actions (`text_matches.py`).
 - Data and results can be uploaded in chunks (`uploads/`). Such data goes only to workers that
   register for it.
+- Ended tasks and idempotency keys move to the archive on disk (`archive/`, `archiving/`).
 - The hash covers codes, and no messages or layouts of replies (`hashing.py`).
 - The state records where recent terms start (`State.term_starts`).
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,

@@ -5,7 +5,7 @@ The request that starts an operation gets its id. A finished operation can be re
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.operations.commands import Started
@@ -30,6 +30,9 @@ class OperationResponse(TypedDict):
     done: Count
     total: Count
     finished: bool
+    cut_short: NotRequired[
+        Annotated[bool, "Set if a retry ended early because the cluster was full."]
+    ]
 
 
 class StartedResponse(TypedDict):
@@ -58,7 +61,7 @@ async def started(call: Call, command: Command[Started | Refused]) -> Reply[Star
 
 
 def _shown(view: OperationView) -> OperationResponse:
-    return {
+    shown: OperationResponse = {
         "id": view.id,
         "kind": view.kind.value,
         "queue": view.queue,
@@ -67,3 +70,4 @@ def _shown(view: OperationView) -> OperationResponse:
         "total": view.total,
         "finished": view.is_finished,
     }
+    return {**shown, "cut_short": True} if view.is_cut_short else shown

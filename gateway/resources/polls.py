@@ -73,7 +73,9 @@ async def read_news(
         while answered.value is not None and not is_news(answered.value):
             if service.is_stopping or service.now() >= until:
                 break
-            async with service.while_visible(GetStatus(task_id), unknown_task(task_id)):
+            async with service.while_visible(
+                GetStatus(task_id, skips_archive=True), unknown_task(task_id)
+            ):
                 if not await wakeup.wait(until):
                     break
             since = Reading(Consistency.STALE, max(answered.index, wakeup.index))

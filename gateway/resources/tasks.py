@@ -458,7 +458,9 @@ async def _task_when_ended(
     with call.service.notifier.task_ending(task_id) as wakeup:
         first = await call.service.read(GetStatus(task_id), reading)  # A waiter holds no bodies.
         if first.value is not None and not first.value.status.is_final:
-            async with call.service.while_visible(GetStatus(task_id), unknown_task(task_id)):
+            async with call.service.while_visible(
+                GetStatus(task_id, skips_archive=True), unknown_task(task_id)
+            ):
                 await wakeup.wait(until)
         # The first read was as fresh as requested, and this one is at least as new.
         since = Reading(Consistency.STALE, max(first.index, wakeup.index))

@@ -113,10 +113,8 @@ class SharedQueue:
         clock = asyncio.get_running_loop()
         heard_at = clock.time()
         while not self._is_closed:
-            task = self._replica.machine.answer(GetStatus(task_id))
-            if task is None:
-                raise AskLater(f"request {task_id} was deleted before it was answered")
-            if task.status.is_final:
+            task = self._replica.machine.answer(GetStatus(task_id, skips_archive=True))
+            if task is None or task.status.is_final:
                 return await self._outcome(task_id)
             await wakeup.wait(clock.time() + _LOOK_SECONDS)
             if self._replica.status().has_quorum:
@@ -131,7 +129,7 @@ class SharedQueue:
         except BodyUnavailable as error:
             raise AskLater(str(error)) from None
         if task is None or not task.status.is_final:
-            raise AskLater(f"request {task_id} was deleted while its answer was read")
+            raise AskLater(f"request {task_id} was deleted before it was answered")
         return _answer_of(task)
 
     def _lease(self, lease: Lease, task: TaskView) -> None:

@@ -19,6 +19,7 @@ from aiohttp import web
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
@@ -259,7 +260,11 @@ async def _node(
     app = create_app(defaults=SubmitDefaults(), authenticator=authenticator)
     gateway = await serve(app, HOST, 0)
     settings = ReplicaSettings(
-        node_id="node1", members={"node1": f"{HOST}:0"}, data=Path("memory"), http=HOST
+        node_id="node1",
+        members={"node1": f"{HOST}:0"},
+        data=Path("memory"),
+        http=HOST,
+        archive=ArchiveSettings(block_rows=0),  # Its removals would lag behind the test's clock.
     )
     try:
         replica = await Replica.start(settings, host)

@@ -23,6 +23,7 @@ from quorate.cluster import body_frames, codec
 from quorate.cluster.bodies import store
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
+from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Lease
@@ -227,7 +228,7 @@ def _references(frames: Iterable[bytes]) -> list[Stored]:
     found = []
 
     def note(code: int, raw: bytes) -> None:
-        if code == codec.STORED_TYPE:
+        if code == packing.STORED_TYPE:
             found.append(body_frames.unpack_reference(raw))
         else:
             msgpack.unpackb(raw, ext_hook=note)

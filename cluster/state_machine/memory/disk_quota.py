@@ -8,11 +8,13 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State
 
 PARTS: Final = 8
+PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
 EVICTED: Final = "evicted_from_disk"  # The reason in the event of an evicted task.
 # What is in memory is on the disk too: in the last snapshot, and in the one being written.
 _SNAPSHOTS: Final = 2
@@ -20,12 +22,23 @@ _SNAPSHOTS: Final = 2
 
 def used(state: State) -> int:
     """How much of `DiskUse.room` is in use."""
-    return state.disk.bytes_used + _SNAPSHOTS * state.bytes_used
+    return stored_bytes(state) + _SNAPSHOTS * state.bytes_used
+
+
+def stored_bytes(state: State) -> int:
+    """The size of all stored bodies, with the archive."""
+    return state.disk.bytes_used + state.archive.task_bytes + state.archive.key_bytes
+
+
+def excess(state: State) -> int:
+    """How many bytes must be evicted. It may be negative."""
+    return used(state) - state.disk.room // PARTS * PARTS_KEPT
 
 
 def unended(state: State) -> int:
     """The part of `used` that no eviction can free."""
-    return used(state) - state.disk.bytes_ended - _SNAPSHOTS * state.bytes_ended
+    ended = state.disk.bytes_ended + state.archive.task_bytes
+    return used(state) - ended - _SNAPSHOTS * state.bytes_ended
 
 
 def need_of(memory: int, stored: int) -> int:
@@ -64,6 +77,29 @@ def limit_text(state: State) -> str:
     )
 
 
+def evicted_archive(state: State) -> tuple[bool, str] | None:
+    """The key in `Archive.sizes` whose tasks the leader must evict before any in memory.
+
+    A queue's history counts as a whole, and its archived part is the older one.
+    """
+    if not state.archive.tasks or excess(state) <= 0:
+        return None
+    disk, ranks = state.disk, []
+    for (is_dead, queue), size in state.archive.sizes.items():
+        recent = disk.histories.get((is_dead, DEFAULT_NAMESPACE, queue))
+        ranks.append((is_dead, -size - (0 if recent is None else recent.size), queue))
+    is_dead, rank, queue = min(ranks)
+    largest = disk.ranking.first
+    if largest is not None and (largest.key[0], -largest.size) < (is_dead, rank):
+        return None
+    has_others = any(each.ended.first is not None for each in state.namespaces.values())
+    return (
+        None
+        if is_dead and (has_others or state.of(Store).evictable.count > 0)
+        else (is_dead, queue)
+    )
+
+
 def next_evicted(state: State, oldest: Task) -> Task | None:
     """The first task of the largest history, or *oldest*, which would be evicted to free memory.
 
@@ -73,11 +109,11 @@ def next_evicted(state: State, oldest: Task) -> Task | None:
     largest = disk.ranking.first
     if largest is None or (largest.key[0] and not is_dead_letter(oldest)):
         return oldest
-    ended = 0
+    ended = -state.archive.tasks
     for namespace in state.namespaces.values():
         ended += sum([n for status, n in namespace.tally.by_status.items() if status.is_final])
     values = state.of(Store).evictable
-    memory = (state.bytes_ended - values.memory) // ended  # The average of a task.
+    memory = (state.bytes_ended - values.memory - state.archive.task_memory) // ended  # Average.
     stored = disk.bytes_ended - values.stored - disk.history_bytes
     rest = need_of(memory * (ended - disk.history_tasks), stored)
     return oldest if rest > need_of(memory * largest.count, largest.size) else largest.tasks.first

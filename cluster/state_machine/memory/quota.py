@@ -30,9 +30,10 @@ _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
 # If unfinished tasks use more parts than this, the exceptions of further failed attempts are not
 # stored.
 _PARTS_DETAILED: Final = 4
-_PARTS_KEPT: Final = 7  # If more parts than this are in use, ended tasks are evicted.
+_PARTS_KEPT: Final = disk_quota.PARTS_KEPT
 # A refusal names the keys if they take more than one in this many bytes of the unfinished tasks.
 _NAMED_PARTS: Final = 4
+EVICTED: Final = "evicted"  # The reason in the event of a task that is evicted to free memory.
 
 
 def claim(state: State, tasks: list[NewTask], *, keys: int, later: int = 0) -> Refused | None:
@@ -171,14 +172,21 @@ def is_memory_short(state: State) -> bool:
 
 def is_disk_short(state: State) -> bool:
     """Whether ended tasks must be evicted to free disk space."""
-    return disk_quota.used(state) > state.disk.room // _PARTS * _PARTS_KEPT
+    return disk_quota.excess(state) > 0
+
+
+def is_archive_too_large(state: State) -> bool:
+    """Whether the archive's summaries leave less than half a part for recently ended tasks."""
+    half, summaries = state.memory_bytes_max // _PARTS // 2, state.archive.task_memory
+    unended = state.bytes_used - state.bytes_ended
+    return summaries > half and unended + summaries > half * (2 * _PARTS_KEPT - 1)
 
 
 def next_evicted(state: State) -> Task | None:
     """The next task to evict, or None if memory and disk are within the eviction threshold."""
     if is_memory_short(state):
-        return _oldest(state)
-    if not is_disk_short(state):
+        return None if is_archive_too_large(state) and is_left(state, 0) else _oldest(state)
+    if not is_disk_short(state) or disk_quota.evicted_archive(state) is not None:
         return None
     oldest = _oldest(state)
     return None if oldest is None else disk_quota.next_evicted(state, oldest)
@@ -236,6 +244,14 @@ def _leave_spec(state: State, spec: SharedSpec) -> None:
         state.bytes_used -= sizes.spec_bytes(spec.plain)
 
 
+def count_in(state: State, task: Task) -> None:
+    """Add the memory of an ended task that is about to use its shared records again."""
+    size = sizes.task_bytes(task)
+    state.bytes_ended += size
+    size += 0 if task.spec.tasks else sizes.spec_bytes(task.spec.plain)
+    state.bytes_used += size + (0 if task.created.tasks else sizes.STAMP_BYTES)
+
+
 def count_out(state: State, task: Task) -> None:
     """Subtract a removed task from `bytes_used`, with any shared records that only it used."""
     state.disk.count_task(task, -1)
@@ -252,6 +268,7 @@ def count_out(state: State, task: Task) -> None:
 def bytes_ended(state: State) -> int:
     """The expected value of `state.bytes_ended`, from a full scan."""
     tasks = [sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final]
+    tasks.append(state.archive.task_memory)
     shared = state.workflows.shared.values()
     outcomes = [sizes.shared_bytes(each) for each in shared if not each.unfinished]
     return sum(tasks) + sum(outcomes) + state.of(Store).evictable.memory

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import WAITING
-from quorate.cluster.state_machine.operations import filtered_actions
+from quorate.cluster.state_machine.operations import archived_tasks, filtered_actions
 from quorate.cluster.state_machine.operations.commands import (
     ActOnTasks,
     PurgeQueue,
@@ -163,13 +163,17 @@ def _meaning(operation: Operation) -> tuple[object, ...]:
 def next_step_ms(state: State) -> int | None:
     """The current cluster time, if an operation can go on."""
     operation = state.of(Operations).current
-    return None if operation is None or operation.awaits_matches else state.now.cluster_ms
+    is_idle = operation is None or operation.awaits_matches or operation.reads_archive
+    return None if is_idle else state.now.cluster_ms
 
 
 def advance(state: State) -> bool:
     """Advance the oldest unfinished operation by one step. Return False if none can go on."""
     operation = state.of(Operations).current
-    if operation is None or operation.awaits_matches:
+    if operation is None or operation.awaits_matches or operation.reads_archive:
+        return False
+    if archived_tasks.may_match(state, operation):
+        operation.reads_archive = True
         return False
     state.actor = operation.by
     if operation.filter is not None:

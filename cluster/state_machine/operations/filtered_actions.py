@@ -16,6 +16,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -35,6 +36,7 @@ class Action(NamedTuple):
 
     applies: Callable[[Task], bool]
     act: Callable[[State, Task], object]
+    applies_to_archived: Callable[[TaskClass], bool]
     # `retry` starts with the oldest tasks, so that they run again in the order of submission. The
     # other actions start with the newest tasks, because workers keep taking the oldest ones.
     is_oldest_first: bool = False
@@ -112,11 +114,14 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         OperationKind.RETRY: Action(
             retries.is_retryable,
             retries.begin_anew,
+            lambda of: of.status in retries.RETRYABLE and not of.is_child,
             is_oldest_first=True,
         ),
-        OperationKind.CANCEL: Action(cancellation.is_cancellable, cancellation.request),
+        OperationKind.CANCEL: Action(
+            cancellation.is_cancellable, cancellation.request, lambda _of: False
+        ),
         OperationKind.DELETE: Action(
-            lambda task: task.status is not PROCESSING, transitions.delete
+            lambda task: task.status is not PROCESSING, transitions.delete, lambda _of: True
         ),
     }
 )

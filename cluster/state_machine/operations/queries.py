@@ -30,6 +30,7 @@ class OperationView(NamedTuple):
     done: int
     total: int
     is_finished: bool
+    is_cut_short: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,4 +57,5 @@ def _operation(operation: Operation) -> OperationView:
         done=operation.done,
         total=operation.total,
         is_finished=operation.finished_ms is not None,
+        is_cut_short=operation.is_cut_short,
     )

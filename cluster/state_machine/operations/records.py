@@ -59,6 +59,8 @@ class Operation:
     with_text: tuple[int, ...] = ()
     without_text: tuple[int, ...] = ()
     awaits_matches: bool = False  # Whether it has reached a task that is in neither list.
+    reads_archive: bool = False  # Whether the leader searches for it: see `archived_tasks.py`.
+    is_cut_short: bool = False  # Whether a retry has ended early, because the cluster was full.
 
     @property
     def key(self) -> OperationKey:

@@ -14,7 +14,7 @@ from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS, candidates, is_meant
-from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.operations.records import Operation, Operations
 from quorate.cluster.state_machine.payloads import STORED_FROM
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.records import text_search
@@ -47,6 +47,12 @@ def report_matches(state: State, command: ReportMatches) -> Noted:
     return Noted(is_news=True)
 
 
+def waiting(state: State) -> Operation | None:
+    """The current operation, if it waits for `ReportMatches`."""
+    operation = state.of(Operations).current
+    return operation if operation is not None and operation.awaits_matches else None
+
+
 @dataclass(frozen=True, slots=True)
 class FindMatches(Query[ReportMatches | None]):
     """The command for which the current operation waits; None if it does not wait."""
@@ -57,8 +63,8 @@ class FindMatches(Query[ReportMatches | None]):
 @answers(FindMatches, scope=all_queues, hides=Hides.NOTHING)
 def find_matches(state: State, _query: FindMatches) -> ReportMatches | None:
     """Search the stored bodies of the next tasks that the operation could change."""
-    operation = state.of(Operations).current
-    if operation is None or not operation.awaits_matches:
+    operation = waiting(state)
+    if operation is None:
         return None
     wanted, action = operation.filter, ACTIONS[operation.kind]
     assert wanted is not None, "only an operation with a filter can wait"

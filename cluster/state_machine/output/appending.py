@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any
 
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refused, too_early
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.output.commands import (
@@ -101,7 +102,7 @@ def _open_run(state: State, command: Emit | KeepLogs) -> tuple[Task, Run] | Refu
     """The task and its run, if an outcome with the command's token would be accepted."""
     if state.machine_version < OUTPUT_FROM:
         return too_early(state.machine_version, "storing output or logs", OUTPUT_FROM)
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     run, token = task.run, command.lease_token

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import READ_BYTES_MAX, Query
@@ -62,7 +63,7 @@ class GetOutput(Query[OutputPage | None]):
 @answers(GetOutput, scope=no_queue, hides=Hides.ANSWER)
 def get_output(state: State, query: GetOutput) -> OutputPage | None:
     """The next page of the output, if the task exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     if task is None:
         return None
     run, after = task.run, query.after
@@ -134,7 +135,7 @@ class GetLogs(Query[Logs | None]):
 @answers(GetLogs, scope=no_queue, hides=Hides.ANSWER)
 def get_logs(state: State, query: GetLogs) -> Logs | None:
     """All lines that are kept, if the task exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     if task is None:
         return None
     logs = None if task.run is None else task.run.logs

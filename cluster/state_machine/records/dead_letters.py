@@ -30,14 +30,18 @@ class DeadLetters:
     def add(self, task: Task) -> None:
         """Add a failed task, whose sort key must already be set."""
         self._tasks.add(task)
-        for key in _keys(task):
-            self._counts[key] = self._counts.get(key, 0) + 1
+        self.change_counts(task.spec.queue, task.spec.type, 1)
 
     def remove(self, task: Task) -> None:
         """Remove a task. Call this before you change its sort key."""
         self._tasks.remove(task)
-        for key in _keys(task):
-            left = self._counts.pop(key) - 1
+        self.change_counts(task.spec.queue, task.spec.type, -1)
+
+    def change_counts(self, queue: str, type_: str, change: int) -> None:
+        """Count more or fewer dead letters. The counts include those in the archive."""
+        keys: list[_Key] = [(None, None), (queue, None), (None, type_), (queue, type_)]
+        for key in keys:
+            left = self._counts.pop(key, 0) + change
             if left:
                 self._counts[key] = left
 
@@ -66,8 +70,3 @@ class DeadLetters:
         Do not add or remove tasks during the iteration.
         """
         return self._tasks.before(sort_key)
-
-
-def _keys(task: Task) -> tuple[_Key, ...]:
-    queue, type_ = task.spec.queue, task.spec.type
-    return (None, None), (queue, None), (None, type_), (queue, type_)

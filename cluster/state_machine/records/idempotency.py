@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.sharded_dict import Table
 # another time.
 REMEMBERED_MS = 86_400_000
 KEY_RETENTION_FROM = 4  # The first state machine version with `SetKeyRetention`.
-KEYS_MAX = 1_000_000  # The maximum number of keys across all namespaces.
+KEYS_MAX = 1_000_000  # The maximum number of keys in memory, across all namespaces.
 _SLOT_BYTES = 16  # Long enough that no two keys get the same hash.
 
 
@@ -86,6 +86,10 @@ class Keys:
         until_ms = self.next_ms()
         if until_ms is None or until_ms > now_ms:
             return None
+        return self.pop_oldest()
+
+    def pop_oldest(self) -> Remembered:
+        """Remove the oldest key and return it."""
         forgotten = self.in_order.popleft()
         later = self._later.get(forgotten.slot)
         if later is None:

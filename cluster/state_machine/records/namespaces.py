@@ -57,8 +57,3 @@ class Tally:
         self.removed_ever = 0
         self.completed_ever = 0
         self.workers_active = 0
-
-    def removed(self, status: TaskStatus) -> None:
-        """Update the counters after a task was removed."""
-        self.by_status[status] -= 1
-        self.removed_ever += 1

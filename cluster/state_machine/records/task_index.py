@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
@@ -127,7 +128,7 @@ class Listing:
             if sees is not None:
                 seen = dict.fromkeys(filter(sees, page.queues))
                 tasks = [task for task in tasks if task.spec.queue in seen]
-            yield from _looks(reversed(wanted.select(tasks)), wanted)
+            yield from with_error(reversed(wanted.select(tasks)), wanted)
             yield Look(start, end, None, end * wanted.surcharge)
 
     def search_oldest_first(self, number: int, wanted: TaskFilter) -> Iterator[Look]:
@@ -138,7 +139,7 @@ class Listing:
                 yield Look(last, 1, None)
                 continue
             tasks = page.tasks[bisect_left(page.tasks, number + 1, key=_number) :]
-            yield from _looks(wanted.select(tasks), wanted)
+            yield from with_error(wanted.select(tasks), wanted)
             yield Look(last, len(tasks), None, len(tasks) * wanted.surcharge)
 
     def extend(self, tasks: Iterable[Task]) -> None:
@@ -153,6 +154,17 @@ class Listing:
             page.statuses[task.status] += 1
             page.queues[spec.queue] = page.queues.get(spec.queue, 0) + 1
             page.types[spec.type] = page.types.get(spec.type, 0) + 1
+
+    def insert(self, task: Task) -> list[Task]:
+        """Add a task at its place, and return the tasks before and after it."""
+        self.extend([task])
+        page = self._pages[task.number >> PAGE_BITS]
+        page.tasks.pop()
+        at = bisect_left(page.tasks, task.number, key=_number)
+        neighbours = page.tasks[max(0, at - 1) : at + 1]
+        page.tasks.insert(at, task)
+        neighbours += [each.tasks[-1] for each in islice(self._order.before(page.number), 1)]
+        return neighbours + [each.tasks[0] for each in islice(self._order.after(page.number), 1)]
 
     def _open(self, number: int) -> Page:
         page = self._pages[number] = Page(number)
@@ -185,7 +197,7 @@ class Listing:
         _discount(page.types, task.spec.type)
 
 
-def _looks(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
+def with_error(tasks: Iterable[Task], wanted: TaskFilter) -> Iterator[Look]:
     """Check each task against the `error` filter, and yield a `Look` for each task."""
     error = wanted.error
     for task in tasks:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -223,7 +224,7 @@ def run(state: State, command: RunSchedule) -> SubmittedTask | Refused:
     schedule = state.of(Schedules).by_key.get((command.namespace, command.name))
     if schedule is None:
         return unknown(command.name)
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is not None and task.spec.schedule == schedule.name:
         return SubmittedTask(task.id, task.status, is_duplicate=True)
     now_ms = calendar.date_ms(state, state.now.wall_ms)

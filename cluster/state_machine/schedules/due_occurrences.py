@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.new_task import NewTask
@@ -29,7 +30,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, submissions
-from quorate.cluster.state_machine.tasks.commands import Cancel, Submit, SubmittedTask
+from quorate.cluster.state_machine.tasks.commands import Cancel, SubmittedTask
 
 # An occurrence still counts as on time if it is handled up to this much too late. Otherwise a
 # leader election could make a schedule miss an occurrence.
@@ -186,7 +187,12 @@ def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -
 
     Returns False if the queue or the memory quota is full.
     """
-    reply = submit(state, schedule, occurrence_ms, task_id_of(schedule.key, occurrence_ms))
+    task_id = task_id_of(schedule.key, occurrence_ms)
+    # A timer cannot read the archive. Its filters decide, but only for a date that comes again.
+    passed = [schedule.last_ms or 0, *[each.date_ms for each in calendar.set_backs(state)]]
+    if occurrence_ms <= max(passed) and lookups.is_undecided(state, schedule.namespace, task_id):
+        return True
+    reply = submit(state, schedule, occurrence_ms, task_id)
     if isinstance(reply, Refused) and reply.refusal in (Refusal.CLUSTER_FULL, Refusal.QUEUE_FULL):
         schedule.held_until_ms = now_ms + FULL_PAUSE_MS
         return False
@@ -199,7 +205,7 @@ def submit(
     """Submit a task of *schedule* with this id."""
     definition = schedule.definition
     new = NewTask(task_id, definition.payload, definition.spec, 0, occurrence_ms, definition.extras)
-    reply = submissions.submit(state, Submit((new,)))
+    reply = submissions.submit_own(state, new)
     if isinstance(reply, Refused):
         return reply
     submitted = reply.tasks[0]

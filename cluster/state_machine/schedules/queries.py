@@ -229,4 +229,6 @@ def _last(state: State, schedule: Schedule) -> LastRun | None:
     if schedule.last_ms is None or schedule.last_task_id is None:
         return None
     task = state.task(schedule.namespace, schedule.last_task_id)
-    return LastRun(schedule.last_ms, schedule.last_task_id, None if task is None else task.status)
+    archived = state.archive.last_runs.get(schedule.name)
+    status = archived[1] if archived and archived[0] == schedule.last_task_id else None
+    return LastRun(schedule.last_ms, schedule.last_task_id, status if task is None else task.status)

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from quorate.cluster.state_machine.model import WAITING, TaskStatus, by_sort_key
+from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
@@ -17,14 +18,16 @@ from quorate.cluster.state_machine.state import State
 def check(state: State) -> Iterator[str]:
     """Yield a message for each violated invariant."""
     for name, namespace in state.namespaces.items():
-        yield from _queues(name, namespace)
+        yield from _queues(name, namespace, state.archive.each_class(name))
     yield from _partitions(state)
 
 
-def _queues(namespace: str, namespace_record: Namespace) -> Iterator[str]:
+def _queues(
+    namespace: str, namespace_record: Namespace, archived: list[TaskClass]
+) -> Iterator[str]:
     """A queue exists if it has tasks, overruns or settings, or is paused. Its counts are right."""
     queues = namespace_record.queues
-    tasks: dict[str, list[Task]] = {}
+    tasks: dict[str, list[Task]] = {each.queue: [] for each in archived}
     for task in namespace_record.listing:
         tasks.setdefault(task.spec.queue, []).append(task)
     paused = [queue.name for queue in queues.by_name.values() if queue.is_paused]
@@ -39,18 +42,19 @@ def _queues(namespace: str, namespace_record: Namespace) -> Iterator[str]:
     if queues.paused != len(paused) or len(paused) > paused_queues.PAUSED_MAX:
         yield f"{namespace}: {queues.paused} queues counted as paused, {len(paused)} found"
     for name, queue in queues.by_name.items():
-        yield from _queue(queue, name, tasks.get(name, []))
+        statuses = [each.status for each in archived if each.queue == name]
+        yield from _queue(queue, name, tasks.get(name, []), statuses)
 
 
-def _queue(queue: Queue, name: str, tasks: list[Task]) -> Iterator[str]:
+def _queue(queue: Queue, name: str, tasks: list[Task], archived: list[TaskStatus]) -> Iterator[str]:
     if queue.name != name:
         yield f"queue {queue.name} is stored under the name {name}"
-    counted = Counter(task.status for task in tasks)
+    counted = Counter(task.status for task in tasks) + Counter(archived)
     for status, number in queue.by_status.items():
         if counted[status] != number:
             yield f"queue {name}: {number} tasks counted as {status}, expected {counted[status]}"
-    if queue.size != len(tasks):
-        yield f"queue {name}: {queue.size} tasks counted, expected {len(tasks)}"
+    if queue.size != counted.total():
+        yield f"queue {name}: {queue.size} tasks counted, expected {counted.total()}"
     if queue.workflows_waiting != sum(t.spec.has_steps and t.status in WAITING for t in tasks):
         yield f"queue {name}: {queue.workflows_waiting} waiting tasks counted with steps"
     pending = [task for task in tasks if task.status is TaskStatus.PENDING]

@@ -6,11 +6,11 @@ Like the queries in `queries.py`, it examines a limited number of tasks and retu
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import islice
 from operator import add
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine import calendar
+from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.new_task import (
     DEFAULT_NAMESPACE,
 )
@@ -83,17 +83,18 @@ def list_failures(state: State, query: ListFailures) -> Failures:
     The cursor is the sort key of the last task examined.
     """
     bound = state.newest_arrival + 1 if query.cursor is None else query.cursor
-    count = EXAMINED_MAX // (1 + query.filter.surcharge)
-    tasks = list(islice(state.namespace(query.namespace).dead.before(bound), count))
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
     groups: dict[tuple[str, str], list[Task]] = {}
-    following = tasks[-1].sort_key if len(tasks) == count else None
-    examined = 0
-    for task in wanted.select(tasks):
-        if examined >= EXAMINED_MAX:
+    following = None
+    examined = passed = 0  # The work for the tasks that match the simple filters, and for these.
+    for look in Search(state, query.namespace, wanted).dead(bound, -1):
+        if max(examined, passed) >= EXAMINED_MAX:
             following = bound
             break
-        bound = task.sort_key
+        bound, task = look.cursor, look.task
+        passed += look.examined + look.surcharge
+        if task is None:
+            continue
         examined += PATTERN_WORK + surcharge_of_pattern(task)
         pattern = pattern_of(_run_of(task).error)
         if wanted.error is not None and wanted.error != pattern:

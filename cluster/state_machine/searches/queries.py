@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
 from quorate.cluster.state_machine import calendar, payloads
-from quorate.cluster.state_machine.model import RaisedException, TaskStatus
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.search import Search
+from quorate.cluster.state_machine.model import FAILED, RaisedException, TaskStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS, Extras, TaskSpec
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.tasks import Run, Task
@@ -31,6 +32,7 @@ from quorate.cluster.state_machine.searches.waiting import blocked_on, waiting
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
 
+_NUMBERS = 1 << 64  # Above the number of any task.
 _NO_RUN = Run()  # The default values for a task that has no `Run` record.
 
 
@@ -87,7 +89,7 @@ class GetTask(Query[TaskView | None]):
 @answers(GetTask, scope=no_queue, hides=Hides.ANSWER)
 def get_task(state: State, query: GetTask) -> TaskView | None:
     """The task, if it exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     return None if task is None else task_view(state, task)
 
 
@@ -100,16 +102,19 @@ class StatusView(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GetStatus(Query[StatusView | None]):
-    """Like `GetTask`, for callers that need no bodies."""
+    """Like `GetTask`, for callers that need no data or result."""
 
     task_id: str
     namespace: str = DEFAULT_NAMESPACE
+    skips_archive: bool = False  # If true, it never raises `BodiesMissing`.
 
 
 @answers(GetStatus, scope=no_queue, hides=Hides.ANSWER)
 def get_status(state: State, query: GetStatus) -> StatusView | None:
     """The task's queue and status, if it exists."""
     task = state.task(query.namespace, query.task_id)
+    if task is None and not query.skips_archive:
+        task = lookups.read_task(state, query.namespace, query.task_id)
     return None if task is None else StatusView(task.spec.queue, task.status)
 
 
@@ -144,10 +149,10 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
     """
     bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    listing = state.namespace(query.namespace).listing
+    search = Search(state, query.namespace, wanted, sees=query.sees)
     found: list[TaskView] = []
     examined = 0
-    for look in with_text(listing.search(bound, wanted, query.sees), wanted.text, state.read):
+    for look in with_text(search.newest_first(bound), wanted.text, state.read):
         if look.task is not None:
             if len(found) >= query.limit:
                 return TaskPage(tuple(found), bound)
@@ -156,7 +161,8 @@ def list_tasks(state: State, query: ListTasks) -> TaskPage:
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX or state.has_read(READ_BYTES_MAX):
             # Look ahead without the filters, which may take as long for one task as this step did.
-            is_more = next(listing.search(bound, TaskFilter()), None) is not None
+            rest = Search(state, query.namespace, ANY_TASK).newest_first(bound)
+            is_more = next(rest, None) is not None
             return TaskPage(tuple(found), bound if is_more else None)
     return TaskPage(tuple(found), None)
 
@@ -181,18 +187,26 @@ class CountTasks(Query[TaskCount]):
 
 @answers(CountTasks, scope=lambda query: (UsesQueue(query.filter.queue),), hides=Hides.NOTHING)
 def count_tasks(state: State, query: CountTasks) -> TaskCount:
-    """The number of tasks that an action would change. The newest tasks are examined first."""
+    """The number of tasks that an action would change. The newest tasks are examined first.
+
+    The first step also counts the blocks of the archive that need not be read. The cursor has the
+    newest block of that moment, and a task number.
+    """
     action = filtered_actions.ACTIONS[query.action]
-    bound = state.newest_number + 1 if query.cursor is None else query.cursor
     wanted = query.filter.in_wall_time(state.calendar_offset_ms)
-    looks = state.namespace(query.namespace).listing.search(bound, wanted)
-    matching = examined = 0
-    for look in with_text(looks, wanted.text, state.read):
+    search = Search(state, query.namespace, wanted, among=action.applies_to_archived)
+    if query.cursor is None:
+        counted, bound = state.archive.newest_block, state.newest_number + 1
+    else:
+        counted, bound = divmod(query.cursor, _NUMBERS)
+    search.counted_until = counted
+    matching, examined = search.count_covered() if query.cursor is None else 0, 0
+    for look in with_text(search.newest_first(bound), wanted.text, state.read):
         if look.task is not None and action.applies(look.task):
             matching += 1
         examined += look.examined + look.surcharge
         if examined >= EXAMINED_MAX:
-            return TaskCount(matching, look.cursor)
+            return TaskCount(matching, counted * _NUMBERS + look.cursor)
     return TaskCount(matching, None)
 
 
@@ -219,22 +233,20 @@ class ListDead(Query[DeadPage]):
 @answers(ListDead, scope=of_queue, hides=Hides.CURSORS)
 def list_dead(state: State, query: ListDead) -> DeadPage:
     """A page of the matching dead letters. Its cursor is the sort key of a task."""
-    dead = state.namespace(query.namespace).dead
-    wanted = TaskFilter(queue=query.queue, type=query.type)
-    tasks, following = page_of(
-        dead.after(query.cursor or 0),
-        query.limit,
-        key=lambda task: task.sort_key,
-        is_wanted=lambda task: bool(wanted.select((task,))),
-    )
-    total = dead.count(queue=query.queue, type_=query.type)
+    total = state.namespace(query.namespace).dead.count(queue=query.queue, type_=query.type)
+    search = Search(state, query.namespace, TaskFilter(FAILED, query.queue, query.type))
     views: list[TaskView] = []
-    for task in tasks:
-        if state.has_read(READ_BYTES_MAX):
-            following = tasks[len(views) - 1].sort_key
-            break
-        views.append(_listed(state, task))
-    return DeadPage(tuple(views), total, following)
+    examined = cursor = 0
+    for look in search.dead(query.cursor or 0, 1):
+        is_full = len(views) >= query.limit or state.has_read(READ_BYTES_MAX)
+        if examined >= EXAMINED_MAX or (is_full and look.cursor > cursor):
+            return DeadPage(tuple(views), total, cursor)
+        if look.task is not None:
+            views.append(_listed(state, look.task))
+        if look.task is not None or not views:  # The cursor names no task that was left out.
+            cursor = look.cursor
+        examined += look.examined
+    return DeadPage(tuple(views), total, None)
 
 
 def task_view(state: State, task: Task) -> TaskView:

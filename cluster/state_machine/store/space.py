@@ -66,6 +66,8 @@ def next_evicted(state: State) -> Item | None:
         return None
     if 2 * size > total:
         return oldest
+    if quota.is_archive_too_large(state) or disk_quota.evicted_archive(state) is not None:
+        return None
     task = quota.next_evicted(state)
     return oldest if task is None or is_dead_letter(task) else None
 

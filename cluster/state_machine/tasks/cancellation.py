@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, LOST, PROCESSING, RETRYING, TaskStatus
@@ -21,7 +22,7 @@ def cancel(state: State, command: Cancel) -> Accepted | Refused:
     """Cancel a waiting task now. If it is running or has steps, ask its handler to stop."""
     if command.force and state.machine_version < STEPS_FROM:
         return too_early(state.machine_version, "force", STEPS_FROM)
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status.is_final and task.status is not TaskStatus.CANCELLED:

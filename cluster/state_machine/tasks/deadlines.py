@@ -75,7 +75,7 @@ def evict(state: State) -> bool:
     task = quota.next_evicted(state)
     if task is None or (state.of(Store).evictable.count > 0 and is_dead_letter(task)):
         return False
-    why = "evicted" if quota.is_memory_short(state) else disk_quota.EVICTED
+    why = quota.EVICTED if quota.is_memory_short(state) else disk_quota.EVICTED
     transitions.remove(state, task, why=why)
     return True
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.memory import disk_quota, quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
@@ -43,7 +44,7 @@ def check(
     earlier: dict[str, None] = {}
     for new, is_new in zip(news, are_new, strict=True):
         for task_id in (new.extras or NO_EXTRAS).depends_on if is_new else ():
-            task = state.task(new.spec.namespace, task_id)
+            task = lookups.known_task(state, new.spec.namespace, task_id)
             if task_id not in earlier and (task is None or not matches(visible, task.spec.queue)):
                 return Refused(
                     Refusal.DEPENDENCY_UNKNOWN,
@@ -86,6 +87,14 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
         if task.status is not BLOCKED:
             return
     steps.block(state, task, [[step.name for step in added]])
+
+
+def check_again(state: State, task: Task, step: Step) -> None:
+    """End the open step of a dependency that had to be looked up, if that has ended."""
+    ending = _earlier_ending(state, task, step)
+    if ending is not None:
+        copy_ending(state, task, step, ending)
+        steps.announce(state, task, step)
 
 
 def ending_of(state: State, task: Task) -> Ending:
@@ -150,7 +159,11 @@ def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str |
 
 def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     """How a dependency has ended; None if it has not. A younger task only reuses its id."""
-    dependency = state.task(task.spec.namespace, step.task_id or "")
+    namespace, task_id = task.spec.namespace, step.task_id or ""
+    if lookups.is_undecided(state, namespace, task_id):  # Only after a retry.
+        state.archive.awaited[task.id, step.name] = task_id
+        return None
+    dependency = lookups.known_task(state, namespace, task_id)
     if dependency is None or dependency.number >= task.number:
         given = step.name.removeprefix(DEPENDENCY_PREFIX)
         return _deletion(state, task.spec.namespace, step.task_id or given)

@@ -12,12 +12,21 @@ stored. After that, they match as they did when they were made.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Final
 
+from quorate.cluster.state_machine.archive import lookups
+from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
 from quorate.cluster.state_machine.model import PROCESSING, TaskStatus
-from quorate.cluster.state_machine.new_task import Idempotency, TaskSpec, Unique, UniqueAmong
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    Idempotency,
+    NewTask,
+    TaskSpec,
+    Unique,
+    UniqueAmong,
+)
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.idempotency import Remembered, slot_of
@@ -36,12 +45,34 @@ SCOPES_FROM: Final = 4  # The first state machine version with the rules above.
 _by_age: Final = attrgetter("created_ms", "task_id")
 
 
+def require_looked_up(state: State, news: Sequence[NewTask], visible: Patterns) -> None:
+    """Raise `NotLookedUp` unless all earlier tasks and keys are known that *news* may refer to."""
+    if not state.archive.blocks:
+        return
+    names = []
+    for new in news:
+        ids = [new.id]
+        if new.idempotency is not None:
+            slot = slot_of(new.spec.namespace, new.idempotency.key)
+            names.append(KEY_PREFIX + slot)
+            ids += [each.task_id for each in lookups.known_keys(state, slot)]
+        if new.extras is not None:
+            ids += new.extras.depends_on
+            if new.extras.unique is not None:
+                spec = state.type_options.apply((new,))[0].spec
+                seen = None if visible is None else (*visible, spec.queue)
+                ids.append(find_equal(state, spec, new.extras.unique, seen) or new.id)
+        if new.spec.namespace == DEFAULT_NAMESPACE:
+            names += ids
+    lookups.require(state, DEFAULT_NAMESPACE, names)
+
+
 def find_key(
     state: State, namespace: str, idempotency: Idempotency, visible: Patterns
 ) -> Remembered | None:
     """The record of an idempotency key. Of several, one with the same body is chosen."""
     found = None
-    for remembered in state.keys.find(slot_of(namespace, idempotency.key)):
+    for remembered in lookups.known_keys(state, slot_of(namespace, idempotency.key)):
         is_same = remembered.body == idempotency.body
         if visible is not None:
             queue = remembered.queue or _queue_of(state, namespace, remembered.task_id)
@@ -62,7 +93,7 @@ def remember_key(state: State, spec: TaskSpec, task_id: str, idempotency: Idempo
 
 
 def _queue_of(state: State, namespace: str, task_id: str) -> str | None:
-    task = state.task(namespace, task_id)
+    task = lookups.known_task(state, namespace, task_id)
     return None if task is None else task.spec.queue
 
 

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.model import (
     by_sort_key,
     due_key,
 )
+from quorate.cluster.state_machine.records.archive import TaskClass
 from quorate.cluster.state_machine.records.namespaces import Namespace, by_number
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
 from quorate.cluster.state_machine.records.tasks import Run, is_dead_letter
@@ -25,7 +26,7 @@ def check(state: State) -> Iterator[str]:
     for rule in (_namespaces, _memory, _tasks, _unstarted, _due, _timelines, _overruns):
         yield from rule(state)
     for name, namespace in state.namespaces.items():
-        yield from _dead(name, namespace)
+        yield from _dead(name, namespace, state.archive.each_class(name))
         for page in namespace.listing.pages():
             yield from _page(page)
 
@@ -34,14 +35,16 @@ def _namespaces(state: State) -> Iterator[str]:
     """The counters and listings of a namespace match its tables."""
     for name, namespace in state.namespaces.items():
         tally = namespace.tally
+        archived = state.archive.each_class(name)
         counted = Counter(task.status for task in namespace.tasks.values())
+        counted.update(each.status for each in archived)
         for status, number in tally.by_status.items():
             if counted[status] != number:
                 yield f"{name}: {number} tasks counted as {status}, expected {counted[status]}"
         ran = sum(sum(row.ran[1]) - row.failed_ever for row in namespace.durations.rows())
         if ran > tally.completed_ever:
             yield f"{name}: {ran} completed runs counted by type, {tally.completed_ever} in total"
-        there = tally.submitted_ever - tally.removed_ever
+        there = tally.submitted_ever - tally.removed_ever - len(archived)
         if there != len(namespace.tasks):
             yield f"{name}: the counters say {there} tasks, the table has {len(namespace.tasks)}"
         listed = [task.id for task in namespace.listing]
@@ -174,19 +177,20 @@ def _overruns(state: State) -> Iterator[str]:
         yield "a worker without a session has overruns"
 
 
-def _dead(name: str, namespace: Namespace) -> Iterator[str]:
+def _dead(name: str, namespace: Namespace, archived: list[TaskClass]) -> Iterator[str]:
     """The dead letters are the failed tasks, in order and counted correctly."""
     failed = [task for task in namespace.listing if is_dead_letter(task)]
     if list(namespace.dead) != sorted(failed, key=by_sort_key):
         yield f"{name}: the dead letters do not match the failed tasks in order"
     pairs = Counter((task.spec.queue, task.spec.type) for task in failed)
+    pairs.update((each.queue, each.type) for each in archived if each.is_dead)
     for (queue, type_), number in pairs.items():
         counted = namespace.dead.count(queue=queue, type_=type_)
         if counted != number:
             where = f"{queue}, {type_}"
             yield f"{name}: {counted} dead letters counted for {where}; expected {number}"
-    if namespace.dead.count() != len(failed):
-        yield f"{name}: {namespace.dead.count()} dead letters counted, expected {len(failed)}"
+    if namespace.dead.count() != pairs.total():
+        yield f"{name}: {namespace.dead.count()} dead letters counted, expected {pairs.total()}"
 
 
 def _page(page: Page) -> Iterator[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import pauses
@@ -174,7 +175,7 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.result) > PAYLOAD_BYTES_MAX:
         return too_large("result", command.task_id, len(command.result))
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
@@ -211,9 +212,12 @@ def complete_batch(state: State, command: CompleteBatch) -> BatchCompleted:
     """Accept each result that `complete` would accept."""
     tasks = state.namespace(command.namespace).tasks
     content_type = command.content_type
+    if state.archive.tasks:
+        absent = [each[0] for each in command.results if tasks.get(each[0]) is None]
+        lookups.require(state, command.namespace, absent)
     refused = []
     for task_id, token, result in command.results:
-        task = tasks.get(task_id)
+        task = tasks.get(task_id) or lookups.known_task(state, command.namespace, task_id)
         if task is None or len(result) > PAYLOAD_BYTES_MAX:
             refused.append(token)
         elif (run := _open_run(task, token)) is not None:
@@ -251,7 +255,7 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return too_large("error", command.task_id, len(command.error))
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
@@ -294,7 +298,7 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
 def release(state: State, command: Release) -> Accepted | Refused:
     """Requeue the task at its old position, or cancel it if cancellation was requested."""
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if not leases.is_current(task, command.lease_token):
@@ -312,7 +316,7 @@ def report(state: State, command: Report) -> Accepted | Refused:
     """Store the newest progress, if the memory limit allows it."""
     if len(command.progress) > PAYLOAD_BYTES_MAX:
         return too_large("progress", command.task_id, len(command.progress))
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if not leases.is_current(task, command.lease_token):

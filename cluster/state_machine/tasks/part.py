@@ -8,10 +8,10 @@ from operator import attrgetter
 from typing import Any
 
 from quorate.cluster.state_machine import event_history, payloads
-from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
     Extras,
     TaskSpec,
     values_of_extras,
@@ -28,7 +28,7 @@ from quorate.cluster.state_machine.parts import (
     Urgency,
     batches,
 )
-from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
@@ -38,10 +38,9 @@ from quorate.cluster.state_machine.records.tasks import (
     SharedSpec,
     SharedSpecs,
     Task,
-    key_of,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import deadlines, leases, overruns, transitions
+from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring
 from quorate.cluster.state_machine.tasks.invariants import check
 
 KEYS_A_STEP = 1_000
@@ -115,7 +114,7 @@ def _load_tasks(
         tasks[at].run = run
     loading.namespace_record.listing.extend(tasks)
     for task in tasks:
-        _put_in(state, loading.namespace_record, task)
+        restoring.put_in(state, loading.namespace_record, task)
 
 
 def _spec(state: State, values: Row) -> SharedSpec:
@@ -141,33 +140,10 @@ class _Stamps:
         return self._newest
 
 
-def _put_in(state: State, namespace: Namespace, task: Task) -> None:
-    namespace.tasks[task.id] = task
-    task.spec.tasks += 1
-    task.created.tasks += 1
-    namespace.tally.by_status[task.status] += 1
-    queue = task.spec.queue_record
-    queue.size += 1
-    queue.by_status[task.status] += 1
-    task.spec.count_workflow(task.status, 1)
-    transitions.set_timer(state, task)
-    key = key_of(task)
-    if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
-        keys.load(queue, task, key)
-    transitions.enter(state, task)
-    state.disk.count_task(task, 1)
-    timeout_ms = task.spec.policy.timeout_ms
-    if task.status is TaskStatus.PROCESSING:
-        usage.count(state, task.spec)
-        if timeout_ms is not None:
-            leases.set_timeout(state, task, timeout_ms)
-    if not task.status.is_final:
-        state.task_opened(task)
-
-
 def _loaded(loading: Loading) -> None:
     for name, namespace in loading.state.namespaces.items():
         there = namespace.tally.submitted_ever - namespace.tally.removed_ever
+        there -= loading.state.archive.tasks if name == DEFAULT_NAMESPACE else 0
         if len(namespace.tasks) != there:
             raise ValueError(f"namespace {name} has {len(namespace.tasks)} tasks, expected {there}")
 

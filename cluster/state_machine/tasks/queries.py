@@ -9,6 +9,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar, event_history
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.event_history import Entry
 from quorate.cluster.state_machine.events import Event, Position
 from quorate.cluster.state_machine.model import TaskStatus
@@ -94,7 +95,7 @@ class GetTimeline(Query[TaskTimeline | None]):
 @answers(GetTimeline, scope=of_task, hides=Hides.NOTHING)
 def timeline(state: State, query: GetTimeline) -> TaskTimeline | None:
     """The transitions of a task, if it exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     if task is None:
         return None
     later = event_history.EMPTY if task.run is None else task.run.timeline

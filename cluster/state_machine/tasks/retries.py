@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
@@ -21,6 +22,7 @@ from quorate.cluster.state_machine.tasks import (
     exceptions,
     leases,
     outcomes,
+    restoring,
     step_retries,
     steps,
     suspects,
@@ -39,7 +41,7 @@ RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, Ta
 @handles(Retry, code=11, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def retry(state: State, command: Retry) -> Accepted | Refused:
     """Restart a failed, cancelled or expired task, as if it had just been submitted."""
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if task.status not in RETRYABLE:
@@ -59,6 +61,9 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
         return Refused(Refusal.STEP_UNKNOWN, detail)
 
+    if refused := restoring.refuse_retry(state, task):
+        return refused
+    restoring.restore(state, task)
     begin_anew(state, task, start)
     return Accepted(task.id, task.status)
 
@@ -81,7 +86,7 @@ def is_retryable(task: Task) -> bool:
 @handles(RemoveDead, code=19, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)
 def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
     """Remove a dead letter permanently."""
-    task = state.task(command.namespace, command.task_id)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     if not is_dead_letter(task):
@@ -92,6 +97,7 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
             ("not_removable", task.id, task.status),
         )
 
+    restoring.restore(state, task)
     transitions.delete(state, task)
     return Removed(task.id)
 

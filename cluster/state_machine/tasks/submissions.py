@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.descriptions import all_fields, task_fields
 from quorate.cluster.state_machine.memory import quota
@@ -59,6 +60,7 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
     keys are stored; QUEUE_FULL when a queue would get longer than its settings allow; CLUSTER_FULL
     when the new tasks exceed the memory quota; DEPENDENCY_UNKNOWN; UPLOAD_UNKNOWN.
     """
+    duplicates.require_looked_up(state, command.tasks, command.visible)
     return _submit(state, command.tasks, command.visible)
 
 
@@ -72,6 +74,7 @@ def submit(state: State, command: Submit) -> Submitted | Refused:
 )
 def submit_each(state: State, command: SubmitEach) -> tuple[SubmittedTask | Refused, ...]:
     """Accept or refuse each task separately, as if each had its own `Submit` command."""
+    duplicates.require_looked_up(state, command.tasks, command.visible)
     together = _submit(state, command.tasks, command.visible)
     if isinstance(together, Submitted):
         return together.tasks
@@ -94,6 +97,11 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
         return Noted(is_news=False)
     state.keys.retention_ms = command.retention_ms
     return Noted(is_news=True)
+
+
+def submit_own(state: State, new: NewTask) -> Submitted | Refused:
+    """Like `submit`, for a task of the cluster itself, which cannot wait for a lookup."""
+    return _submit(state, (new,), None)
 
 
 def add_unchecked(state: State, news: Sequence[NewTask]) -> list[Task]:
@@ -138,7 +146,9 @@ def _submit(state: State, news: tuple[NewTask, ...], visible: Patterns) -> Submi
         ]
         # As a dependency, a duplicate stands for the earlier task, but never for a hidden one.
         replaced = {
-            new.id: task_id if task is state.task(new.spec.namespace, task_id) else ""
+            new.id: task_id
+            if task or not lookups.known_task(state, new.spec.namespace, task_id)
+            else ""
             for new, (task_id, task, is_known) in zip(news, results, strict=True)
             if is_known
         }
@@ -177,6 +187,8 @@ def _find_new(state: State, tasks: tuple[NewTask, ...], visible: Patterns) -> li
                 return _key_conflict(new.idempotency.key)
         key = (namespace, new.id)
         known = namespace_record.tasks.get(new.id) or by_id.get(key)
+        if known is None and state.looked_up:
+            known = lookups.known_task(state, namespace, new.id)
         if known is None and _has_equal(state, new, unique, visible):
             are_new.append(False)
             continue
@@ -260,7 +272,7 @@ def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | N
     task_id = new.id
     namespace = new.spec.namespace
     unique = None if new.extras is None else new.extras.unique
-    if unique is not None and state.task(namespace, task_id) is None:
+    if unique is not None and lookups.known_task(state, namespace, task_id) is None:
         task_id = duplicates.find_equal(state, new.spec, unique, visible) or task_id
     if new.idempotency is not None:
         remembered = duplicates.find_key(state, namespace, new.idempotency, visible)
@@ -268,7 +280,7 @@ def _known(state: State, new: NewTask, visible: Patterns) -> tuple[str, Task | N
             duplicates.remember_key(state, new.spec, task_id, new.idempotency)
         else:
             task_id = remembered.task_id
-    task = state.task(namespace, task_id)
+    task = lookups.known_task(state, namespace, task_id)
     # If the task was removed, a task in a hidden queue may have reused its id.
     is_shown = task is not None and matches(visible, task.spec.queue)
     return task_id, task if is_shown else None, True

@@ -246,7 +246,21 @@ def remove(state: State, task: Task, *, why: str | None = None) -> None:
     _remove(state, task, why)
 
 
+def leave_memory(state: State, task: Task) -> None:
+    """Take an ended task out of all tables and counts, because the archive takes it over."""
+    duplicates.task_removed(state, task, is_deleted=False)
+    _take_out(state, task)
+
+
 def _remove(state: State, task: Task, why: str | None) -> None:
+    _take_out(state, task)
+    namespace = task.spec.namespace_record
+    namespace.tally.removed_ever += 1
+    namespace.queues.close_if_idle(task.spec.queue_record)
+    state.happened("removed", task, error=why)
+
+
+def _take_out(state: State, task: Task) -> None:
     namespace = task.spec.namespace_record
     queue = task.spec.queue_record
     _leave(state, task)
@@ -262,8 +276,6 @@ def _remove(state: State, task: Task, why: str | None) -> None:
                 part.steps_removed(state, task)
     if task.has_key:
         release_key(state, task)
-    namespace.tally.removed(task.status)
+    namespace.tally.by_status[task.status] -= 1
     queue.removed(task.status)
-    namespace.queues.close_if_idle(queue)
     quota.count_out(state, task)
-    state.happened("removed", task, error=why)

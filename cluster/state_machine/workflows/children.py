@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import (
     LEFT_OUT_BITS,
@@ -15,7 +16,13 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import StepStatus
-from quorate.cluster.state_machine.tasks import dependencies, steps, submissions, uploads
+from quorate.cluster.state_machine.tasks import (
+    dependencies,
+    duplicates,
+    steps,
+    submissions,
+    uploads,
+)
 
 
 def parent_of(state: State, task: Task) -> Task | None:
@@ -35,9 +42,10 @@ def lineage(state: State, task: Task) -> list[Task]:
 
 def check(state: State, namespace: str, given: list[NewTask], visible: Patterns) -> Refused | None:
     """Refuse children whose ids are in use, or whose uploads or dependencies do not exist."""
+    duplicates.require_looked_up(state, given, visible)
     ids: dict[str, None] = {}
     for new in given:
-        if new.id in ids or state.task(namespace, new.id) is not None:
+        if new.id in ids or lookups.known_task(state, namespace, new.id) is not None:
             return Refused(Refusal.ID_CONFLICT, f"the id {new.id} is in use: use another id")
         ids[new.id] = None
     return uploads.check(state, given) or dependencies.check(

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import due_key
 from quorate.cluster.state_machine.parts import (
     Clock,
     Contents,
@@ -19,9 +17,9 @@ from quorate.cluster.state_machine.parts import (
     Urgency,
     batches,
 )
-from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records import sizes, step_rows
 from quorate.cluster.state_machine.records.namespaces import Namespace
-from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps, Wait, outcome_size
+from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workflows import (
     Cancellation,
@@ -30,23 +28,11 @@ from quorate.cluster.state_machine.records.workflows import (
     Workflows,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.step_values import OPEN, StepKind, StepStatus
+from quorate.cluster.state_machine.step_values import OPEN
 from quorate.cluster.state_machine.tasks import steps, transitions
 from quorate.cluster.state_machine.workflows import endings, invariants
 
 _FREED_A_STEP: Final = 1_000
-_OF_STEPS: Final = (
-    "ended", "horizon", "memory", "restarts", "readers", "cancel_token", "has_restarted_cancelled",
-    "discarded", "signal_counts", "signal_ids", "former_children",
-)  # fmt: skip
-_OF_STEP: Final = (
-    "finished_ms", "shared", "added", "changed", "position", "task_id", "is_dated", "code_version",
-)  # fmt: skip
-_values_of_steps: Final = attrgetter(*_OF_STEPS)
-_values_of_step: Final = attrgetter(*_OF_STEP)
-# A sleep's `order` has more than the 64 bits that msgpack allows.
-_ORDER_SPLIT: Final = due_key(1, 0)
-_NOT_LOADED: Final = Step("", StepKind.FUNCTION, 0)
 
 
 def _dump_counter(state: State) -> Contents:
@@ -82,14 +68,10 @@ def _dump_steps(_state: State, namespace: Namespace) -> Contents:
 
 def _rows(namespace: Namespace) -> Iterator[tuple[Row, int]]:
     for task, own in _with_steps(namespace):
-        wait = own.wait and (own.wait.lists, own.wait.missing, own.wait.memory)
-        head = None, task.id, own.epoch, len(own.changes), wait, *_values_of_steps(own)
-        yield head, sizes.tables_bytes(own)
+        yield (None, task.id, *step_rows.head_of(own)), sizes.tables_bytes(own)
         for step in own.by_name.values():
             outcome = None if step.shared else step.outcome
-            order = divmod(step.order, _ORDER_SPLIT)
-            row = step.name, step.kind, step.status, step.created_ms, outcome, order
-            yield (*row, *_values_of_step(step)), outcome_size(outcome)
+            yield step_rows.row_of(step, outcome), outcome_size(outcome)
 
 
 class _Current:
@@ -105,31 +87,18 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         if row[0] is not None:
             _load_step(loading, current.task, current.steps, row)
             continue
-        _, task_id, epoch, changes, wait, *values = row
-        task = current.task = loading.namespace_record.tasks[task_id]
-        own = current.steps = transitions.run_of(loading.state, task).steps = Steps(epoch)
-        own.changes = [_NOT_LOADED] * changes
-        own.wait = wait and Wait(dict(wait[0]), list(wait[1]), wait[2])
-        for name, value in zip(_OF_STEPS, values, strict=True):
-            setattr(own, name, dict(value) if isinstance(value, dict) else value)
+        task = current.task = loading.namespace_record.tasks[row[1]]
+        current.steps = transitions.run_of(loading.state, task).steps = step_rows.of_head(row[2:])
 
 
 def _load_step(loading: Loading, task: Task, own: Steps, row: Row) -> None:
-    name, kind, status, created_ms, outcome, order, *values = row
-    step = own.by_name[name] = Step(name, StepKind(kind), created_ms)
-    for field, value in zip(_OF_STEP, values, strict=True):
-        setattr(step, field, value)
-    step.status, step.order = StepStatus(status), due_key(*order)
-    step.code_version = loading.intern(step.code_version)
+    step = step_rows.of_row(row, loading.intern)
     if step.shared:
         shared = loading.state.workflows.shared[step.shared]
         shared.users += 1
         shared.unfinished += not task.status.is_final
         step.outcome = shared.outcome
-    elif outcome is not None:
-        step.outcome = StepOutcome(outcome[0], loading.intern(outcome[1]), *outcome[2:])
-    own.changes[step.added - 1] = own.changes[step.changed - 1] = step
-    own.count(step, 1)
+    step_rows.put(own, step)
     loading.state.disk.count_step(task, own, step, 1)
     if step.status is OPEN:
         loading.state.workflows.watch(task, step)

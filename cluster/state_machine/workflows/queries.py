@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
@@ -26,5 +27,5 @@ class GetSteps(Query[StepPage | None]):
 @answers(GetSteps, scope=no_queue, hides=Hides.ANSWER)
 def get_steps(state: State, query: GetSteps) -> StepPage | None:
     """The next page of the steps, if the task exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     return None if task is None else step_pages.page_after(state, task, query.after, query.limit)

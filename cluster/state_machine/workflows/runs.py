@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.memory import quota
@@ -44,7 +45,7 @@ def find(state: State, namespace: str, task_id: str) -> Task | Refused:
     """The task that a command about steps names."""
     if state.machine_version < STEPS_FROM:
         return too_early(state.machine_version, "a step", STEPS_FROM)
-    return state.task(namespace, task_id) or leases.unknown(task_id)
+    return lookups.named_task(state, namespace, task_id) or leases.unknown(task_id)
 
 
 def advance(state: State, task: Task, run: Run) -> Steps:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from copy import deepcopy
 
-from quorate.cluster import codec
+from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.records.tasks import steps_of
@@ -39,8 +39,8 @@ def load(sections, bodies=None):
 
 def msgpacked(sections):
     """The sections after packing and unpacking, so that they share no objects with the original."""
-    pack = codec._SectionPacker().pack
-    return [codec._unpack_section(pack(section)) for section in list(sections)]
+    pack = packing.Packer().pack
+    return [packing.unpack(pack(section)) for section in list(sections)]
 
 
 def copy_of(machine):

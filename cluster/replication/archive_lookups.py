@@ -1,0 +1,86 @@
+"""Proposes a command again with the rows of the archive that it needs. Its caller only waits.
+
+`state_machine/archive/lookups.py` has the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from quorate.cluster import codec
+from quorate.cluster.bodies.peers import Run
+from quorate.cluster.errors import NoQuorum, Overloaded, QuorateError
+from quorate.cluster.replication.body_reads import BodyReads
+from quorate.cluster.replication.proposals import Proposal
+from quorate.cluster.results import Committed
+from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows
+from quorate.cluster.state_machine.commands import NotLookedUp, Refusal, Refused
+
+NAMES_A_STEP = 16  # Each may need a block of its own in memory.
+STEPS_MAX = 4  # How many commands are looked up at a time.
+ROWS_BYTES_MAX = 8 << 20  # For one command.
+
+
+class ArchiveLookups:
+    """The commands of this node that wait for rows. None of them has had an effect."""
+
+    def __init__(self, reads: BodyReads, propose: Callable[[Proposal], None], run: Run) -> None:
+        self._reads = reads
+        self._propose = propose
+        self._run = run
+        self._loop = asyncio.get_running_loop()
+        self._turns = asyncio.Semaphore(STEPS_MAX)
+
+    def start(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> asyncio.Task[None]:
+        """Read what *proposal* needs, and propose it again. Its time limit stays."""
+
+        def ended(task: asyncio.Task[None]) -> None:
+            if task.cancelled():
+                proposal.fail(NoQuorum("this node is stopping: use another node"))
+
+        task = self._run(self._look_up(proposal, committed))
+        task.add_done_callback(ended)
+        return task
+
+    async def _look_up(self, proposal: Proposal, committed: Committed[NotLookedUp]) -> None:
+        try:
+            async with asyncio.timeout_at(proposal.deadline), self._turns:
+                command = await self._with_rows(proposal, committed.reply)
+        except TimeoutError:
+            count = len(committed.reply.names)
+            advice = "try again later, or with fewer tasks"
+            proposal.fail(
+                Overloaded(f"looking up {count:,} old ids or keys took too long: {advice}")
+            )
+        except QuorateError as error:
+            proposal.fail(error)
+        else:
+            if proposal.future.done():
+                return
+            if isinstance(command, Refused):
+                proposal.future.set_result(Committed(command, committed.index, committed.term))
+            else:
+                packed = codec.pack_command(command)
+                self._propose(Proposal(packed, proposal.future, proposal.deadline))
+
+    async def _with_rows(self, proposal: Proposal, needs: NotLookedUp) -> WithRows[Any] | Refused:
+        (command,) = codec.unpack_commands([proposal.packed])
+        outer = command if isinstance(command, WithRows) else WithRows(command, ())
+        found, size = {each.name: each for each in outer.found}, 0
+        for start in range(0, len(needs.names), NAMES_A_STEP):
+            query = ReadRows(needs.names[start : start + NAMES_A_STEP], needs.needs_whole_rows)
+            for each in await self._reads.answer(
+                query, (proposal.deadline - self._loop.time()) / 2
+            ):
+                found[each.name] = each
+                size += sum([len(row) for _, _, row in each.rows])
+            if size > ROWS_BYTES_MAX and len(needs.names) > 1:
+                detail = (
+                    f"the {len(needs.names):,} old tasks that the request names have more than "
+                    f"{ROWS_BYTES_MAX:,} bytes, which is the limit: send fewer tasks at a time"
+                )
+                return Refused(Refusal.TOO_LARGE, detail)
+            await asyncio.sleep(0)
+        return WithRows(outer.command, tuple(found.values()))

@@ -1,0 +1,96 @@
+"""On the leader, reads bodies for the work that waits for that, because no entry may read them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Container
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from quorate.cluster.errors import BodyUnavailable
+from quorate.cluster.replication.body_reads import BodyReads
+from quorate.cluster.replication.leader import Duty, Sequencer
+from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
+from quorate.cluster.state_machine.archiving import removals
+from quorate.cluster.state_machine.archiving.awaited import PlanAwaited
+from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.operations import archived_tasks, text_matches
+from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.state import State
+
+PAUSE_SECONDS = 1.0  # After a step that could not read what it needed.
+
+
+class ReadingWork(NamedTuple):
+    """One kind of such work. The answer to its query is the command to propose."""
+
+    duty: Duty
+    is_due: Callable[[State], object]
+    query: Callable[[], Query[Command[Any] | None]]
+
+
+def all_work(lost: Callable[[], Container[Stored]]) -> tuple[ReadingWork, ...]:
+    """All kinds. *lost* gives the bodies that no member has."""
+    return (
+        ReadingWork(Duty.MATCHES, text_matches.waiting, text_matches.FindMatches),
+        ReadingWork(Duty.ARCHIVE_ACTIONS, archived_tasks.waiting, archived_tasks.PlanAction),
+        ReadingWork(Duty.ARCHIVE_REMOVALS, removals.is_due, lambda: removals.PlanRemovals(lost())),
+        ReadingWork(Duty.ARCHIVE_DEPENDENCIES, lambda state: state.archive.awaited, PlanAwaited),
+    )
+
+
+class ReadingPlanner:
+    """Runs one step of each kind at a time (`leader.Planner`)."""
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        work: tuple[ReadingWork, ...],
+        *,
+        sequencer: Sequencer,
+        reads: BodyReads,
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._machine = machine
+        self._work = work
+        self._sequencer = sequencer
+        self._reads = reads
+        self._on_failure = on_failure
+        self._steps: dict[Duty, asyncio.Task[None]] = {}
+        self._looked_at = -1  # The applied index at the last look.
+
+    def begin(self) -> None:
+        """Look again: the state says where the work goes on."""
+        self._looked_at = -1
+
+    def look(self) -> None:
+        """Start a step for the work that waits for one."""
+        if self._looked_at == self._machine.applied_index:
+            return
+        self._looked_at = self._machine.applied_index
+        for work in self._work:
+            is_busy = work.duty in self._steps or self._sequencer.is_busy(work.duty)
+            if not is_busy and work.is_due(self._machine.state):
+                self._steps[work.duty] = asyncio.create_task(self._step(work))
+                self._steps[work.duty].add_done_callback(self._ended)
+
+    def stop(self) -> None:
+        """Cancel the steps."""
+        for step in self._steps.values():
+            step.cancel()
+
+    async def _step(self, work: ReadingWork) -> None:
+        with suppress(BodyUnavailable):  # The tasks kept changing. `look` starts the step again.
+            command = await self._reads.answer(work.query(), PROPOSE_TIMEOUT_SECONDS)
+            if command is not None:
+                self._sequencer.decide(work.duty, command)
+            elif work.is_due(self._machine.state):
+                await asyncio.sleep(PAUSE_SECONDS)
+
+    def _ended(self, step: asyncio.Task[None]) -> None:
+        self._steps = {duty: each for duty, each in self._steps.items() if each is not step}
+        self._looked_at = -1
+        if not step.cancelled() and (error := step.exception()) is not None:
+            self._on_failure(error)

@@ -1,0 +1,65 @@
+"""The command that carries rows of the archive, and the query that reads them: see `lookups.py`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from quorate.cluster.state_machine.archive import lookups, rows, terms
+from quorate.cluster.state_machine.commands import Command, R_co
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
+from quorate.cluster.state_machine.registry import REGISTRY, UPKEEP, answers, handles
+from quorate.cluster.state_machine.scope import Hides, all_queues
+from quorate.cluster.state_machine.state import State
+
+
+@dataclass(frozen=True, slots=True)
+class WithRows(Command[R_co]):
+    """Apply another command, with what its node has read in the archive."""
+
+    op: ClassVar[str] = "with_rows"
+    command: Command[R_co]
+    found: tuple[Found, ...]
+
+
+def _described(outer: WithRows[Any]) -> dict[str, Any]:
+    command = outer.command
+    described = REGISTRY.commands[type(command)].describe(command)
+    count = sum([len(each.rows) for each in outer.found])
+    return {"op": command.op, **described, "archived_rows": count}
+
+
+@handles(
+    WithRows, code=53, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
+)
+def apply_with_rows(state: State, outer: WithRows[Any]) -> Any:
+    """Apply the inner command."""
+    state.looked_up = {each.name: each for each in outer.found}
+    try:
+        return REGISTRY.commands[type(outer.command)].handler(state, outer.command)
+    finally:
+        state.looked_up = {}
+
+
+@dataclass(frozen=True, slots=True)
+class ReadRows(Query[tuple[Found, ...]]):
+    """The rows of a few ids and idempotency keys, and of the tasks of those keys."""
+
+    names: tuple[str, ...]
+    needs_whole_rows: bool = False
+
+
+@answers(ReadRows, scope=all_queues, hides=Hides.NOTHING)
+def read_rows(state: State, query: ReadRows) -> tuple[Found, ...]:
+    """Read the index and the blocks."""
+    keys = [lookups.read(state, name) for name in query.names if name.startswith(terms.KEY_PREFIX)]
+    ids = [name for name in query.names if not name.startswith(terms.KEY_PREFIX)]
+    ids += [lookups.key_of_row(row).task_id for found in keys for _, _, row in found.rows]
+    tasks = [lookups.read(state, task_id) for task_id in dict.fromkeys(ids)]
+    return (*keys, *(tasks if query.needs_whole_rows else map(_shortened, tasks)))
+
+
+def _shortened(found: Found) -> Found:
+    short = [(block, position, rows.shortened(row)) for block, position, row in found.rows]
+    return found._replace(rows=tuple(short))

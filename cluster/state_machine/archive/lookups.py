@@ -1,0 +1,139 @@
+"""Finds a task by its id, or an idempotency key, in memory or in the archive.
+
+A query reads the archive. A command cannot, because applying an entry reads no body. For nearly all
+new ids and keys, the part of the index that is in memory shows that the archive lacks them.
+Otherwise the command changes nothing, and its reply names what it needs (`NotLookedUp`). Its node
+reads that, and proposes the command again with the rows (`WithRows`). The state machine uses a row
+only if it is still in its block, and checks the blocks that are newer than the reading.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from quorate.cluster.state_machine import packing
+from quorate.cluster.state_machine.archive import blocks, rows, terms
+from quorate.cluster.state_machine.commands import NotLookedUp
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.archive import KEYS, Archive, Found
+from quorate.cluster.state_machine.records.archive_index import IndexPage, blocks_in, hash_of
+from quorate.cluster.state_machine.records.idempotency import Remembered
+from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.state import State
+
+_TASK_HEADER_BYTES: Final = 3  # Of the array with which a row begins.
+_KEY_HEADER_BYTES: Final = 1
+
+
+def read_task(state: State, namespace: str, task_id: str) -> Task | None:
+    """The task, for a query."""
+    task = state.task(namespace, task_id)
+    if task is not None or namespace != DEFAULT_NAMESPACE or not state.archive.tasks:
+        return task
+    found = read(state, task_id).rows
+    return rows.unpack(found[-1][2]) if found else None
+
+
+def read(state: State, name: str) -> Found:
+    """The rows with this name, the oldest first, for a query."""
+    archive = state.archive
+    numbers, pages = _candidates(archive, name)
+    for page in pages:
+        numbers += blocks_in(state.read_archive(page.body), hash_of(name))
+    start = rows.start_of(name.removeprefix(terms.KEY_PREFIX))
+    at = _KEY_HEADER_BYTES if name.startswith(terms.KEY_PREFIX) else _TASK_HEADER_BYTES
+    found = []
+    for number in sorted(dict.fromkeys(numbers)):
+        block = archive.blocks.get(number)
+        if block is not None:
+            for position, row in enumerate(blocks.read(state, block).rows):
+                if row[at : at + len(start)] == start and block.has(position):
+                    found.append((number, position, row))
+    return Found(name, archive.newest_block, tuple(found))
+
+
+def named_task(state: State, namespace: str, task_id: str) -> Task | None:
+    """The task that a command names. Call this before the command changes anything.
+
+    Raises:
+        NotLookedUp: the archive may have the task.
+    """
+    task = state.task(namespace, task_id)
+    if task is None and is_undecided(state, namespace, task_id):
+        raise NotLookedUp((task_id,), needs_whole_rows=True)
+    return task or known_task(state, namespace, task_id)
+
+
+def require(state: State, namespace: str, names: Iterable[str]) -> None:
+    """Raise `NotLookedUp` unless `known_task` and `known_keys` are right for all *names*."""
+    undecided = [name for name in names if is_undecided(state, namespace, name)]
+    if undecided:
+        raise NotLookedUp(tuple(dict.fromkeys(undecided)), needs_whole_rows=False)
+
+
+def is_undecided(state: State, namespace: str, name: str) -> bool:
+    """Whether the archive may have a row with this name that the command does not carry."""
+    archive = state.archive
+    if not archive.blocks or (name > archive.highest_dated_id and terms.is_dated(name)):
+        return False
+    if not name.startswith(terms.KEY_PREFIX) and (
+        namespace != DEFAULT_NAMESPACE
+        or state.task(namespace, name) is not None
+        or carried(state, name)
+    ):
+        return False
+    found = state.looked_up.get(name)
+    searched = 0 if found is None else found.newest_block
+    numbers, pages = _candidates(archive, name)
+    return any(number > searched and number in archive.blocks for number in numbers) or any(
+        page.last_block > searched for page in pages
+    )
+
+
+def known_task(state: State, namespace: str, task_id: str) -> Task | None:
+    """The task, if it is in memory or the command carries its row."""
+    task = state.task(namespace, task_id)
+    if task is not None or not state.looked_up or namespace != DEFAULT_NAMESPACE:
+        return task
+    found = carried(state, task_id)
+    return rows.unpack(found[-1][2]) if found else None
+
+
+def known_keys(state: State, slot: str) -> list[Remembered]:
+    """The records of an idempotency key that the command carries or that are in memory."""
+    if not state.looked_up:
+        return state.keys.find(slot)
+    old = [key_of_row(row) for _, _, row in carried(state, terms.KEY_PREFIX + slot)]
+    since_ms = state.now.wall_ms - state.keys.retention_ms
+    return [key for key in old if key.created_ms > since_ms] + state.keys.find(slot)
+
+
+def key_of_row(row: bytes) -> Remembered:
+    """The idempotency key in a row."""
+    return Remembered(*packing.unpack(row))
+
+
+def carried(state: State, name: str) -> list[tuple[int, int, bytes]]:
+    """The rows with this name that the command carries, unless they have left the archive since."""
+    found, live = state.looked_up.get(name), state.archive.blocks
+    if found is None:
+        return []
+    return [each for each in found.rows if each[0] in live and live[each[0]].has(each[1])]
+
+
+def _candidates(archive: Archive, name: str) -> tuple[list[int], list[IndexPage]]:
+    is_key, is_dated, hashed = (
+        name.startswith(terms.KEY_PREFIX),
+        terms.is_dated(name),
+        hash_of(name),
+    )
+    numbers: list[int] = []
+    pages: list[IndexPage] = []
+    for number, section in archive.sections.items():
+        if is_key == (number == KEYS):
+            for index in [section.names, section.dated_ids] if is_dated else [section.names]:
+                in_memory, stored = index.find(name, hashed)
+                numbers += in_memory
+                pages += stored
+    return numbers, pages

@@ -1,0 +1,58 @@
+"""The terms under which archived tasks are indexed. Both sides must agree, so both are here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.records.tasks import Task
+
+KEY_PREFIX: Final = "#"  # A *name* is a task's id, or this and the slot of an idempotency key.
+_UUID_LENGTH: Final = 36
+_VERSION_AT: Final = 14
+
+
+def is_dated(name: str) -> bool:
+    """Whether *name* is a UUIDv7, which begins with its time."""
+    return len(name) == _UUID_LENGTH and name[_VERSION_AT] == "7"
+
+
+def highest_id_at(date_ms: int) -> str:
+    """A text above each UUIDv7 up to this date, and below each later one."""
+    time = f"{date_ms % (1 << 48):012x}"
+    return f"{time[:8]}-{time[8:]}-8"
+
+
+def of_tasks(tasks: Iterable[Task]) -> list[str]:
+    """The terms by which a search finds any of *tasks*, each once."""
+    pairs: dict[tuple[str, str | None], None] = {}
+    spec = worker = version = None
+    for task in tasks:
+        extras, run = task.extras, task.run
+        if task.spec is not spec:
+            spec = task.spec
+            pairs["\nschedule", spec.schedule] = pairs["\ntenant", spec.tenant] = None
+            for name, value in spec.meta:
+                pairs[name, value] = None
+        if extras is not None:
+            for name, value in extras.meta:
+                pairs[name, value] = None
+            if extras.key is not None or extras.origin is not None or extras.parent is not None:
+                pairs["\nkey", extras.key] = pairs["\norigin", extras.origin] = None
+                pairs["\nparent", extras.parent] = None
+        if run is not None and (run.worker_id != worker or run.code_version != version):
+            worker, version = run.worker_id, run.code_version
+            pairs["\nworker", worker] = pairs["\nversion", version] = None
+    return [f"{name}={text}" for name, text in pairs if text is not None]
+
+
+def of_filter(wanted: TaskFilter) -> dict[str, str]:
+    """The terms that a task must have to match, each with its value."""
+    pairs: list[tuple[str, str | None]] = [
+        ("\nparent", wanted.parent), ("\norigin", wanted.origin), ("\nkey", wanted.key),
+        *wanted.meta,
+        ("\ntenant", wanted.tenant), ("\nschedule", wanted.schedule),
+        ("\nworker", wanted.worker_id), ("\nversion", wanted.code_version),
+    ]  # fmt: skip
+    return {f"{name}={value}": value for name, value in pairs if value is not None}

@@ -1,0 +1,1 @@
+"""Moves ended tasks and idempotency keys into the archive, and removes them from it."""

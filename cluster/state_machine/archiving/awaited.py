@@ -1,0 +1,59 @@
+"""Ends the steps of retried tasks whose dependencies may be archived. The leader looks them up."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import islice
+from typing import ClassVar, Final
+
+from quorate.cluster.state_machine.archive.commands import ReadRows, WithRows, read_rows
+from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM
+from quorate.cluster.state_machine.records.tasks import steps_of
+from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
+from quorate.cluster.state_machine.scope import Hides, all_queues
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.step_values import OPEN
+from quorate.cluster.state_machine.tasks import dependencies
+
+STEPS_MAX: Final = 16  # For one command.
+
+
+@dataclass(frozen=True, slots=True)
+class EndAwaited(Command[Noted]):
+    """Check the first of `Archive.awaited` again, with the rows that come with this command."""
+
+    op: ClassVar[str] = "end_awaited"
+
+
+@handles(
+    EndAwaited, code=56, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
+def end_awaited(state: State, _command: EndAwaited) -> Noted:
+    """End each step whose dependency has ended or is gone. One that is undecided waits again."""
+    awaited = list(islice(state.archive.awaited, STEPS_MAX))
+    for task_id, name in awaited:
+        del state.archive.awaited[task_id, name]
+        task = state.task(DEFAULT_NAMESPACE, task_id)
+        own = None if task is None else steps_of(task)
+        step = None if own is None else own.by_name.get(name)
+        if task is not None and step is not None and step.status is OPEN:
+            dependencies.check_again(state, task, step)
+    return Noted(is_news=bool(awaited))
+
+
+@dataclass(frozen=True, slots=True)
+class PlanAwaited(Query[Command[Noted] | None]):
+    """The next `EndAwaited`; None if no step waits for one."""
+
+    skips_lost_bodies: ClassVar[bool] = True
+
+
+@answers(PlanAwaited, scope=all_queues, hides=Hides.NOTHING)
+def plan_awaited(state: State, _query: PlanAwaited) -> Command[Noted] | None:
+    """Read the dependencies."""
+    ids = tuple(islice(state.archive.awaited.values(), STEPS_MAX))
+    return WithRows(EndAwaited(), read_rows(state, ReadRows(ids))) if ids else None

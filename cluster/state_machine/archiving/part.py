@@ -1,0 +1,186 @@
+"""The archive as a part of the state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from quorate.cluster.state_machine.archive import rows, summaries
+from quorate.cluster.state_machine.archiving import invariants, removals, sealing
+from quorate.cluster.state_machine.commands import Command, Noted
+from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.layouts import Layout
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.parts import (
+    Clock,
+    Contents,
+    Loading,
+    NamespaceSection,
+    Part,
+    Row,
+    Section,
+    Timer,
+    Urgency,
+    batches,
+)
+from quorate.cluster.state_machine.records.archive import (
+    ARCHIVE_FROM,
+    DEFAULT_SETTINGS,
+    Archive,
+    ArchiveSection,
+    ArchiveSettings,
+    Block,
+    Staged,
+)
+from quorate.cluster.state_machine.records.archive_index import IndexPage
+from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.scope import all_queues
+from quorate.cluster.state_machine.state import State
+
+_BLOCKS = Layout(Block, last={})
+
+
+@dataclass(frozen=True, slots=True)
+class SetArchive(Command[Noted]):
+    """Put the leader's settings for the archive into the state."""
+
+    op: ClassVar[str] = "set_archive"
+    settings: ArchiveSettings
+
+
+@handles(
+    SetArchive, code=57, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=all_fields
+)
+def set_archive(state: State, command: SetArchive) -> Noted:
+    """Use the settings from now on. Existing indexes keep their number of buckets."""
+    if state.machine_version < ARCHIVE_FROM or state.archive.settings == command.settings:
+        return Noted(is_news=False)
+    state.archive.settings = command.settings
+    return Noted(is_news=True)
+
+
+def _dump_head(state: State) -> Contents:
+    archive = state.archive
+    if archive.settings == DEFAULT_SETTINGS and not (archive.newest_block or any(archive.cursors)):
+        return
+    yield (
+        tuple(archive.settings),
+        archive.newest_block,
+        archive.highest_dated_id,
+        tuple(archive.cursors),
+        [
+            (section, each.size, [*each.sort_keys.items()])
+            for section, each in archive.staged.items()
+        ],
+        [
+            (number, section.names.width, section.dated_ids.highest, section.names.swept)
+            for number, section in archive.sections.items()
+        ],
+    )
+
+
+def _load_head(loading: Loading, settings: Row, *values: Any) -> None:
+    archive = loading.state.archive
+    archive.settings = ArchiveSettings(*settings)
+    archive.newest_block, archive.highest_dated_id, archive.cursors[:], staged, sections = values
+    for number, size, sort_keys in staged:
+        each = archive.staged[number] = Staged()
+        each.size, each.sort_keys = size, dict(sort_keys)
+    for number, width, highest, swept in sections:
+        section = archive.sections[number] = ArchiveSection(width)
+        section.dated_ids.highest = highest
+        for index in section.indexes:
+            index.swept = swept
+
+
+def _dump_buckets(state: State) -> Contents:
+    buckets = (
+        (section_number, at, number, bytes(bucket.postings), tuple(bucket.pages))
+        for section_number, section in state.archive.sections.items()
+        for at, index in enumerate(section.indexes)
+        for number, bucket in index.buckets.items()
+    )
+    return batches(buckets, lambda row: len(row[3]) + sum([len(p.bloom) + 80 for p in row[4]]))
+
+
+def _load_bucket(loading: Loading, row: Row) -> None:
+    section, at, number, postings, pages = row
+    summaries.count_indexes(loading.state, section, -1)
+    index = loading.state.archive.sections[section].indexes[at]
+    bucket = index.open(number)
+    bucket.postings, bucket.pages = bytearray(postings), [IndexPage(*page) for page in pages]
+    index.count(bucket, 1)
+    summaries.count_indexes(loading.state, section, 1)
+
+
+def _dump_blocks(state: State, namespace: Namespace) -> Contents:
+    if namespace is not state.namespaces.get(DEFAULT_NAMESPACE):
+        return
+    for blocks in batches(state.archive.blocks.values(), lambda block: block.memory):
+        yield _BLOCKS.rows(
+            state,
+            blocks,
+            classes=lambda counts: [*counts.items()],
+            gone=lambda bits: bits.to_bytes(-(-bits.bit_length() // 8)),
+        )
+
+
+def _load_block(loading: Loading, row: Row) -> None:
+    number, section, body, manifest, sizes, count, classes, *rest, gone = row
+    sizes = {loading.intern(queue): size for queue, size in sizes.items()}
+    classes = {rows.task_class(*values): tasks for values, tasks in classes}
+    block = Block(number, section, body, manifest, sizes, count, classes, *rest)
+    block.gone = int.from_bytes(gone)
+    summaries.add(loading.state, block)
+
+
+def _load_last_run(loading: Loading, row: Row) -> None:
+    schedule, (task_id, status) = row
+    loading.state.archive.last_runs[schedule] = task_id, TaskStatus(status)
+
+
+def _load_awaited(loading: Loading, row: Row) -> None:
+    loading.state.archive.awaited[row[0]] = row[1]
+
+
+def _each(load: Callable[[Loading, Row], None]) -> Callable[..., None]:
+    """Load each row of a section. The snapshot's header has counted its memory already."""
+
+    def load_all(loading: Loading, *loaded: Row) -> None:
+        state = loading.state
+        counted = state.bytes_used, state.bytes_ended
+        for row in loaded:
+            load(loading, row)
+        state.bytes_used, state.bytes_ended = counted
+
+    return load_all
+
+
+def _free(state: State) -> Iterator[None]:
+    state.archive = Archive()
+    yield
+
+
+ARCHIVE = Part(
+    records=None,
+    sections=(
+        Section("archive", _dump_head, _load_head, is_before_tasks=True),
+        # Later sections of the namespace need the queues that only have archived tasks.
+        NamespaceSection("blocks", _dump_blocks, _each(_load_block)),
+        Section("archive_index", _dump_buckets, _each(_load_bucket)),
+        Section("last_runs", lambda s: batches(s.archive.last_runs.items()), _each(_load_last_run)),
+        Section("awaited", lambda s: batches(s.archive.awaited.items()), _each(_load_awaited)),
+    ),
+    free=_free,
+    check=invariants.check,
+    bytes_used=invariants.bytes_used,
+    timers=(
+        Timer(Clock.CLUSTER, sealing.next_urgent_ms, sealing.run_urgent, Urgency.URGENT),
+        Timer(Clock.WALL, sealing.next_ms, sealing.run_due, Urgency.BACKGROUND),
+        Timer(Clock.WALL, sealing.next_keys_end_ms, sealing.drop_keys),
+        Timer(Clock.WALL, removals.next_ms, lambda _state: False),  # The leader does the work.
+    ),
+)

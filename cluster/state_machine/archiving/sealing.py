@@ -1,0 +1,273 @@
+"""Moves ended tasks and idempotency keys out of the memory, a block at a time.
+
+Tasks are *staged* in the order in which they ended, each for the section of its retention. When a
+section has enough of them, they are *sealed*: written as a block, indexed, and dropped from memory.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from quorate.cluster.state_machine import calendar, payloads
+from quorate.cluster.state_machine.archive import blocks, rows, summaries, terms
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.archive import (
+    ARCHIVE_FROM,
+    DEAD,
+    KEYS,
+    Block,
+    Staged,
+    TaskClass,
+)
+from quorate.cluster.state_machine.records.idempotency import KEYS_MAX
+from quorate.cluster.state_machine.records.store import Store
+from quorate.cluster.state_machine.records.task_index import PAGE_BITS
+from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
+from quorate.cluster.state_machine.schedules.records import Schedules
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import transitions
+
+TASK_BYTES_MAX: Final = 3 << 20  # A larger record would take too long to read, and stays in memory.
+ROW_BYTES: Final = 1_500  # A block of larger tasks has fewer rows.
+ENDED_PARTS: Final = 4  # Ended tasks leave early if they take one in this many bytes of the quota,
+KEY_PARTS: Final = 16  # and so do keys.
+SMALLEST_PARTS: Final = 8  # Even if memory is short, a block has one in this many of its rows.
+_UNITS_MIN: Final = 500  # A block is sealed only if the entry has this much work left.
+_STAGED_A_UNIT: Final = 16
+_WAKEUPS: Final = 10  # How often tasks are staged within `after_ms`.
+
+
+def next_ms(state: State) -> int | None:
+    """The wall time at which the next task is staged or the next keys are sealed."""
+    if not _is_enabled(state):
+        return None
+    times = [_due_ms(state, tasks[0]) for tasks in _unstaged(state, 1) if tasks]
+    keys_ms = _keys_due_ms(state)
+    if keys_ms is not None:
+        times.append(keys_ms)
+    return min(times) if times else None
+
+
+def run_due(state: State) -> bool:
+    """Stage some tasks or seal some keys, if the entry has little other work."""
+    return state.units_left >= _UNITS_MIN and _is_enabled(state) and _advance(state)
+
+
+def next_urgent_ms(state: State) -> int | None:
+    """The current cluster time, if a block must be sealed before it is full."""
+    is_due = quota.is_memory_short(state) and _is_enabled(state) and _fullest(state) is not None
+    return state.now.cluster_ms if is_due else None
+
+
+def run_urgent(state: State) -> bool:
+    """If memory is short, archive what would otherwise be evicted."""
+    if not (quota.is_memory_short(state) and _is_enabled(state)):
+        return False
+    if _advance(state):
+        return True
+    section = _fullest(state)
+    if section is not None:
+        _seal(state, section)
+    return section is not None
+
+
+def next_keys_end_ms(state: State) -> int | None:
+    """The wall time at which all keys of the oldest block have expired."""
+    block = _oldest_keys(state)
+    return None if block is None else block.created[1] + state.keys.retention_ms
+
+
+def drop_keys(state: State) -> bool:
+    """Drop a block of keys that have all expired."""
+    block = _oldest_keys(state)
+    if block is None or block.created[1] + state.keys.retention_ms > state.now.wall_ms:
+        return False
+    summaries.drop(state, block)
+    _spend(state, block.count // 8)
+    return True
+
+
+def _oldest_keys(state: State) -> Block | None:
+    section = state.archive.sections.get(KEYS)
+    return None if section is None else section.blocks.first
+
+
+def _is_enabled(state: State) -> bool:
+    """A small state has nothing to archive, and a tiny quota has no room for the indexes."""
+    settings = state.archive.settings
+    return (
+        0 < settings.block_rows * sizes.KEY_BYTES <= state.bytes_used
+        and state.machine_version >= ARCHIVE_FROM
+        and state.memory_bytes_max >= 16 * settings.buckets * settings.page_postings
+    )
+
+
+def _advance(state: State) -> bool:
+    now_ms = state.now.wall_ms
+    keys_ms = _keys_due_ms(state)
+    if keys_ms is not None and keys_ms <= now_ms:
+        _seal_keys(state)
+        return True
+    for at, first in enumerate(_unstaged(state, 1)):
+        if first and _due_ms(state, first[0]) <= now_ms:
+            for task in _unstaged(state, _STAGED_A_UNIT)[at]:
+                if _due_ms(state, task) > now_ms:
+                    break
+                state.archive.cursors[at] = task.sort_key
+                if _stage(state, task):
+                    break
+            return True
+    return False
+
+
+def _unstaged(state: State, count: int) -> list[list[Task]]:
+    """The next tasks after each of `Archive.cursors`."""
+    namespace, cursors = state.namespace(DEFAULT_NAMESPACE), state.archive.cursors
+    ended = list(islice(namespace.ended.after(cursors[0]), count))
+    if namespace.dead.first() is None:
+        return [ended]
+    return [ended, list(islice(namespace.dead.after(cursors[1]), count))]
+
+
+def _due_ms(state: State, task: Task) -> int:
+    archive = state.archive
+    ended = state.bytes_ended - archive.task_memory - state.of(Store).evictable.memory
+    if ended > state.memory_bytes_max // ENDED_PARTS or quota.is_memory_short(state):
+        return state.now.wall_ms
+    due_ms = blocks.finished_ms(task) + archive.settings.after_ms
+    return due_ms + -due_ms % max(1, archive.settings.after_ms // _WAKEUPS)
+
+
+def _keys_due_ms(state: State) -> int | None:
+    keys, settings = state.keys, state.archive.settings
+    if len(keys) < settings.block_rows:
+        return None
+    if len(keys) > min(KEYS_MAX // 4, state.memory_bytes_max // KEY_PARTS // sizes.KEY_BYTES):
+        return state.now.wall_ms
+    return keys.in_order[settings.block_rows - 1].created_ms + settings.after_ms
+
+
+def _stage(state: State, task: Task) -> bool:
+    """Stage *task*, unless other tasks depend on its record. Return whether a block was sealed."""
+    own, size = steps_of(task), sizes.task_bytes(task)
+    if task.has_key or (own is not None and own.open) or size > TASK_BYTES_MAX:
+        return False
+    archive = state.archive
+    section = DEAD
+    if not is_dead_letter(task):  # Each section's retentions are four times those of the last.
+        section += 1 + (task.spec.policy.retention_ms >> 20).bit_length() // 2
+    staged = archive.staged.get(section)
+    if staged is None:
+        staged = archive.staged[section] = Staged()
+    staged.sort_keys.pop(task.id, None)
+    staged.sort_keys[task.id] = task.sort_key
+    staged.size += max(size, ROW_BYTES)
+    is_full = staged.size >= archive.settings.block_rows * ROW_BYTES
+    if is_full:
+        _seal(state, section)
+    return is_full
+
+
+def _fullest(state: State) -> int | None:
+    """The section with most staged tasks, if they are worth a block. Dead letters always are."""
+    archive = state.archive
+    size, section = max([(0, 0), *[(each.size, at) for at, each in archive.staged.items()]])
+    if size * SMALLEST_PARTS >= archive.settings.block_rows * ROW_BYTES:
+        return section
+    is_next = state.namespace(DEFAULT_NAMESPACE).ended.first is None
+    return DEAD if is_next and DEAD in archive.staged else None
+
+
+def _seal(state: State, section: int) -> None:
+    tasks = []
+    for task_id, sort_key in state.archive.staged.pop(section).sort_keys.items():
+        task = state.task(DEFAULT_NAMESPACE, task_id)
+        if task is not None and task.sort_key == sort_key and task.status.is_final:
+            tasks.append(task)
+            _note_last_run(state, task)
+            transitions.leave_memory(state, task)
+            _store_large_bodies(state, task)
+    if tasks:
+        block = _block_of(state, section, tasks)
+        summaries.add(state, block)
+        _index(state, block, [task.id for task in tasks], terms.of_tasks(tasks))
+        _spend(state, state.archive.settings.block_rows * 3 // 4)
+
+
+def _note_last_run(state: State, task: Task) -> None:
+    name = task.spec.schedule
+    if name is not None:
+        schedule = state.of(Schedules).by_key.get((DEFAULT_NAMESPACE, name))
+        if schedule is not None and schedule.last_task_id == task.id:
+            state.archive.last_runs[name] = (task.id, task.status)
+
+
+def _store_large_bodies(state: State, task: Task) -> None:
+    """Keep the row of a task small that was submitted under older rules."""
+    run = task.run
+    if payloads.inline_size(task.payload) > payloads.INLINE_BYTES_MAX:
+        task.payload = state.store(state.read(task.payload))
+    if run is None or run.result is None:
+        return
+    if payloads.inline_size(run.result) > payloads.INLINE_BYTES_MAX:
+        run.result = state.store(state.read(run.result))
+
+
+def _block_of(state: State, section: int, tasks: list[Task]) -> Block:
+    classes: dict[TaskClass, int] = {}
+    for task in tasks:
+        task_class = rows.class_of(task)
+        classes[task_class] = classes.get(task_class, 0) + 1
+    written, created = blocks.write(tasks), [task.created.wall_ms for task in tasks]
+    state.archive.newest_block += 1
+    return Block(
+        number=state.archive.newest_block,
+        section=section,
+        body=state.store_outside(written.content),
+        manifest=summaries.store_manifest(state, written),
+        sizes=dict(written.sizes),
+        count=len(tasks),
+        classes=classes,
+        created=(min(created), max(created)),
+        finished=(blocks.finished_ms(tasks[0]), blocks.finished_ms(tasks[-1])),
+        sort_keys=(tasks[0].sort_key, tasks[-1].sort_key),
+        pages=tuple(dict.fromkeys([task.number >> PAGE_BITS for task in tasks])),
+        expires_ms=min([blocks.expiry_of(task) for task in tasks]),
+    )
+
+
+def _seal_keys(state: State) -> None:
+    archive = state.archive
+    state.open_namespace(DEFAULT_NAMESPACE)  # A snapshot has all blocks in this one.
+    keys = [state.keys.pop_oldest() for _ in range(archive.settings.block_rows)]
+    state.bytes_used -= sizes.KEY_BYTES * len(keys)
+    archive.newest_block += 1
+    body = state.store_outside(blocks.write_keys(keys))
+    created = keys[0].created_ms, keys[-1].created_ms
+    block = Block(archive.newest_block, KEYS, body, None, {}, len(keys), {}, created)
+    summaries.add(state, block)
+    _index(state, block, [terms.KEY_PREFIX + key.slot for key in keys], [])
+    _spend(state, len(keys) // 4)
+
+
+def _index(state: State, block: Block, names: list[str], searched: list[str]) -> None:
+    archive = state.archive
+    section = archive.sections[block.section]
+    # An id from a clock that is ahead would make new ids look old, so it is indexed like others.
+    now = terms.highest_id_at(calendar.date_ms(state, state.now.wall_ms))
+    dated = [name for name in names if terms.is_dated(name)]
+    past = [name for name in dated if name < now]
+    others = [name for name in names if not (name < now and terms.is_dated(name))]
+    archive.highest_dated_id = max([archive.highest_dated_id, *dated])
+    section.dated_ids.highest = max([section.dated_ids.highest, *past])
+    summaries.count_indexes(state, block.section, -1)
+    for index, added in zip(section.indexes, (past, others, searched), strict=True):
+        index.add(added, block.number, archive.settings.page_postings, state.store_outside)
+    summaries.count_indexes(state, block.section, 1)
+
+
+def _spend(state: State, units: int) -> None:
+    state.units_left = max(state.units_left - units, 1)  # The timer takes the last unit itself.

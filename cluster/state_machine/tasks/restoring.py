@@ -1,0 +1,76 @@
+"""Brings tasks into memory: those of a snapshot, and archived ones that a command changes."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.archive import lookups, rows, summaries
+from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.records import disk_use, keys, sizes
+from quorate.cluster.state_machine.records.namespaces import Namespace
+from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
+from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import leases, steps, transitions
+
+
+def refuse_retry(state: State, task: Task) -> Refused | None:
+    """A refusal if *task* is archived, and there is no room for another unfinished task."""
+    if not _is_archived(state, task):
+        return None
+    need, stored = sizes.task_bytes(task), disk_use.task_bytes(task)
+    refused = quota.claim_bytes(state, need, what="the retried task needs", cause=(), stored=stored)
+    if refused is None:
+        state.bytes_used -= need
+    return refused
+
+
+def restore(state: State, task: Task) -> None:
+    """If *task* was read from a row that the command carries, move it out of the archive.
+
+    The caller must then retry or delete it: a task is archived only once for each of its ends.
+    """
+    if not _is_archived(state, task):
+        return
+    number, position, _ = lookups.carried(state, task.id)[-1]
+    plain = task.spec.plain
+    spec = task.spec = state.specs.find(plain) or state.open_spec(plain)
+    for neighbour in spec.namespace_record.listing.insert(task):
+        if neighbour.created.plain == task.created.plain:
+            task.created = neighbour.created
+    quota.count_in(state, task)
+    put_in(state, spec.namespace_record, task)
+    if steps_of(task) is not None:
+        steps.count_shared(state, task, users=1, unfinished=0)
+        steps.discard(state, task, [])  # Workers may keep steps from before a backup was restored.
+    summaries.forget_last_run(state, task.id, spec.schedule)
+    summaries.take_out(state, state.archive.blocks[number], [(position, rows.class_of(task))])
+
+
+def put_in(state: State, namespace: Namespace, task: Task) -> None:
+    """Enter a task that is listed already in all other tables and counts, except memory."""
+    namespace.tasks[task.id] = task
+    task.spec.tasks += 1
+    task.created.tasks += 1
+    namespace.tally.by_status[task.status] += 1
+    queue = task.spec.queue_record
+    queue.size += 1
+    queue.by_status[task.status] += 1
+    task.spec.count_workflow(task.status, 1)
+    transitions.set_timer(state, task)
+    key = key_of(task)
+    if key is not None and (task.has_key or task.status is TaskStatus.PENDING):
+        keys.load(queue, task, key)
+    transitions.enter(state, task)
+    state.disk.count_task(task, 1)
+    timeout_ms = task.spec.policy.timeout_ms
+    if task.status is TaskStatus.PROCESSING:
+        usage.count(state, task.spec)
+        if timeout_ms is not None:
+            leases.set_timeout(state, task, timeout_ms)
+    if not task.status.is_final:
+        state.task_opened(task)
+
+
+def _is_archived(state: State, task: Task) -> bool:
+    return state.task(task.spec.namespace, task.id) is not task
