@@ -30,6 +30,8 @@ COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")  # The tests use this versi
 STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
     "sharded_dict", "sorted_records", "state", "timers", "versions",
+    "archive.blocks", "archive.lookups", "archive.rows", "archive.terms", "archiving.sealing",
+    "records.archive_index",
     "flow_control.savings", "flow_control.usage",
     "memory.disk_quota", "memory.quota", "records.disk_use",
     "operations.bulk_operations", "operations.records",

@@ -6,6 +6,11 @@ import pytest
 from quorate.cluster import codec
 from quorate.cluster.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.cluster.replication.log_reader import describe
+from quorate.cluster.state_machine.archive.blocks import Written
+from quorate.cluster.state_machine.archive.commands import WithRows
+from quorate.cluster.state_machine.archiving.awaited import EndAwaited
+from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
 from quorate.cluster.state_machine.commands import (
     NoteChange,
     RaiseVersion,
@@ -35,11 +40,13 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.records.archive import ArchiveSettings, Found
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -124,6 +131,13 @@ WRITTEN = {
     SuspendNode("n1"): "9214a26e31",
     ResumeNode("n1"): "9215a26e31",
     RaiseVersion(2): "921602",
+    WithRows(Tick(), (Found("a", 2, ((1, 0, b"r"),)),)): "933a910c9193a1610291930100c40172",
+    ActOnFound("o", 1, None, (("a", 2),)): "953ba16f01c09192a16102",
+    RemoveArchived(
+        (BlockChange(1, 2, (), 3, Written(b"c", b"m", (("q", 4),))),), None
+    ): "933791950102900393c40163c4016d9192a17104c0",
+    EndAwaited(): "9138",
+    SetArchive(ArchiveSettings(1, 2, 3, 4, 5)): "9239950102030405",
     SetCalendar(-100): "9217d09c",
     Submit((TASK,)): "92019197a430313930c40200ffc43b97a6726573697a65b06170706c69636174696f6e"
     "2f6a736f6ea6696d61676573099502940102030407080992a3677075a3737364a674686569727305069391"

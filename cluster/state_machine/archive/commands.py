@@ -31,7 +31,7 @@ def _described(outer: WithRows[Any]) -> dict[str, Any]:
 
 
 @handles(
-    WithRows, code=53, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
+    WithRows, code=58, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
 )
 def apply_with_rows(state: State, outer: WithRows[Any]) -> Any:
     """Apply the inner command."""

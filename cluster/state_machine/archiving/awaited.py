@@ -35,13 +35,13 @@ class EndAwaited(Command[Noted]):
 def end_awaited(state: State, _command: EndAwaited) -> Noted:
     """End each step whose dependency has ended or is gone. One that is undecided waits again."""
     awaited = list(islice(state.archive.awaited, STEPS_MAX))
-    for task_id, name in awaited:
-        del state.archive.awaited[task_id, name]
+    for task_id, name, may_fail in awaited:
+        del state.archive.awaited[task_id, name, may_fail]
         task = state.task(DEFAULT_NAMESPACE, task_id)
         own = None if task is None else steps_of(task)
         step = None if own is None else own.by_name.get(name)
         if task is not None and step is not None and step.status is OPEN:
-            dependencies.check_again(state, task, step)
+            dependencies.check_again(state, task, step, may_fail=may_fail)
     return Noted(is_news=bool(awaited))
 
 

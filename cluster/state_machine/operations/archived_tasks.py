@@ -57,7 +57,7 @@ def _described(command: ActOnFound) -> dict[str, Any]:
 
 
 @handles(
-    ActOnFound, code=54, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
+    ActOnFound, code=59, since=ARCHIVE_FROM, traffic=UPKEEP, scope=all_queues, describe=_described
 )
 def act_on_found(state: State, command: ActOnFound) -> Noted:
     """Change the tasks that still match. A retry ends early when the cluster is full."""

@@ -163,7 +163,8 @@ class Archive:
         # The id and the status of each schedule's last task, if that is archived.
         self.last_runs: dict[str, tuple[str, TaskStatus]] = {}
         # The dependencies that the leader must look up, by the id of a task and its step's name.
-        self.awaited: dict[tuple[str, str], str] = {}
+        # Each is listed twice, because results are copied before failures (True).
+        self.awaited: dict[tuple[str, str, bool], str] = {}
 
         self.blocks: dict[int, Block] = {}
         self.due: Ordered[Block] = Ordered(attrgetter("due"))

@@ -81,6 +81,11 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
             added.append(step)
     steps.spend(state, len(added))
     ended = [(step, each) for step in added if (each := _earlier_ending(state, task, step))]
+    if any(_is_undecided(state, task, step) for step in added):  # Only after a retry.
+        ended = []
+        for may_fail in (False, True):
+            for step in added:
+                state.archive.awaited[task.id, step.name, may_fail] = step.task_id or ""
     # The results are copied before a failure cancels the task, so that a retry still has them.
     for step, ending in sorted(ended, key=lambda pair: pair[1].status != COMPLETED):
         copy_ending(state, task, step, ending)
@@ -89,10 +94,12 @@ def begin(state: State, task: Task, replaced: Mapping[str, str]) -> None:
     steps.block(state, task, [[step.name for step in added]])
 
 
-def check_again(state: State, task: Task, step: Step) -> None:
+def check_again(state: State, task: Task, step: Step, *, may_fail: bool) -> None:
     """End the open step of a dependency that had to be looked up, if that has ended."""
     ending = _earlier_ending(state, task, step)
-    if ending is not None:
+    if _is_undecided(state, task, step):
+        state.archive.awaited[task.id, step.name, may_fail] = step.task_id or ""
+    elif ending is not None and (may_fail or ending.status == COMPLETED):
         copy_ending(state, task, step, ending)
         steps.announce(state, task, step)
 
@@ -159,15 +166,15 @@ def _lack_of_room(state: State, task: Task, step: Step, ending: Ending) -> str |
 
 def _earlier_ending(state: State, task: Task, step: Step) -> Ending | None:
     """How a dependency has ended; None if it has not. A younger task only reuses its id."""
-    namespace, task_id = task.spec.namespace, step.task_id or ""
-    if lookups.is_undecided(state, namespace, task_id):  # Only after a retry.
-        state.archive.awaited[task.id, step.name] = task_id
-        return None
-    dependency = lookups.known_task(state, namespace, task_id)
+    dependency = lookups.known_task(state, task.spec.namespace, step.task_id or "")
     if dependency is None or dependency.number >= task.number:
         given = step.name.removeprefix(DEPENDENCY_PREFIX)
         return _deletion(state, task.spec.namespace, step.task_id or given)
     return ending_of(state, dependency) if dependency.status.is_final else None
+
+
+def _is_undecided(state: State, task: Task, step: Step) -> bool:
+    return lookups.is_undecided(state, task.spec.namespace, step.task_id or "")
 
 
 def _deletion(state: State, namespace: str, task_id: str) -> Ending:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import StepOutcome
@@ -40,7 +41,7 @@ class GetChunk(Query[Chunk | None]):
 @answers(GetChunk, scope=no_queue, hides=Hides.ANSWER)
 def get_chunk(state: State, query: GetChunk) -> Chunk | None:
     """The chunk, if the task exists."""
-    task = state.task(query.namespace, query.task_id)
+    task = lookups.read_task(state, query.namespace, query.task_id)
     if task is None:
         return None
     body = _body_of(task, query)

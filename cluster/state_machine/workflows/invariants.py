@@ -68,7 +68,7 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
         for step in own.open_steps():
             if step.task_id is None or step.is_dependency:
                 expected[step] = task
-            if (task.id, step.name) in state.archive.awaited:
+            if (task.id, step.name, True) in state.archive.awaited:
                 continue
             key = task.spec.namespace, step.task_id or task.id
             other = state.task(*key)

@@ -8,6 +8,13 @@ from typing import Any
 
 from quorate.cluster import codec
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive.commands import WithRows
+from quorate.cluster.state_machine.archiving.awaited import EndAwaited
+from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.archiving.removals import (
+    PlanRemovals,
+    RemoveArchived,
+)
 from quorate.cluster.state_machine.calendar import DATES_FROM
 from quorate.cluster.state_machine.commands import (
     Command,
@@ -38,11 +45,13 @@ from quorate.cluster.state_machine.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.operations.text_matches import FindMatches, ReportMatches
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -118,6 +127,8 @@ def entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands += store_writes(index, machine)
         if index > count // 3 and index % 25 == 0:
             commands += uploading(index)
+        if count >= 500 and index > count - 20:
+            commands += archive_commands(machine)
         if index == count // 2 + 20:  # Whatever the seed, the memory becomes full.
             commands.append(BeginTerm("node1", memory_bytes_max=max(machine.bytes_used, 1_000)))
         if index == count // 2 + 25:
@@ -247,6 +258,13 @@ def store_writes(index: int, machine: StateMachine) -> Iterator[Command[Any]]:
     yield PutKey(bucket, key, body(b"1", index, machine), "json", write_id, *options)
     if index % 5 == 0:
         yield DeleteKey(bucket, key, write_id) if index % 2 else ClearBucket(bucket)
+
+
+def archive_commands(machine: StateMachine) -> Iterator[Command[Any]]:
+    """Fills a tiny archive. `archive/test_equivalence.py` tests it in depth."""
+    yield SetArchive(ArchiveSettings(2, 0, 0, 2, 2))
+    yield machine.answer(PlanRemovals()) or RemoveArchived((), None)
+    yield from (WithRows(Tick(), ()), EndAwaited(), ActOnFound("act0", -1, None, ()))
 
 
 def match_draws(machine: StateMachine) -> tuple[tuple[int, Command[Any]], ...]:

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine import paging, queries
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.searches import queries
 from quorate.cluster.state_machine.searches.queries import ListDead
 from quorate.cluster.state_machine.tasks.commands import Cancel, Removed, RemoveDead, Retry
 
@@ -86,7 +87,7 @@ def test_a_cursor_whose_task_is_gone_is_still_good(driver):
 
 
 def test_a_call_looks_at_so_many_and_says_where_to_go_on(driver, monkeypatch):
-    monkeypatch.setattr(paging, "EXAMINED_MAX", 3)
+    monkeypatch.setattr(queries, "EXAMINED_MAX", 3)
     die(driver, *"abc", type="x")
     die(driver, *"de", type="y")
 

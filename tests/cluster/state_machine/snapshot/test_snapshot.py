@@ -61,6 +61,8 @@ SPEC = TaskSpec(
 def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     """Add a new attribute to the snapshot, or to this list if the reader derives it."""
     assert set(State.__slots__) == {
+        "archive",
+        "looked_up",
         "bodies", "_loaded", "_reader",  # These are not replicated.
         *NUMBERS,
         "namespaces", "sessions", "lost", "ready", "groups", "timeouts", "timers", "dated", "ring",
