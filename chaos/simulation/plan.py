@@ -40,6 +40,7 @@ FIRST_FAULT_SECONDS = 1.0
 ALL_FEATURES_FROM = 10_000
 WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
 WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
+WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -82,6 +83,7 @@ class Plan:
     chosen_retries: float = 0.0
     emitters: int = 0  # Further workers, whose handlers emit values and log lines.
     followers: int = 0  # Clients that read what those send.
+    store_users: int = 0  # Clients that read and write the keys of the store.
     workflow_users: int = 0  # Clients that submit, signal, cancel and retry workflows.
     step_workers: int = 0  # Further workers, which can run steps.
     # Whether each node has the previous version of the rules until the fault `upgrade` hits it.
@@ -157,6 +159,8 @@ def _ordinary(plan: Plan) -> Plan:
     features = dice(plan.seed, "workflows")
     if plan.seed >= ALL_FEATURES_FROM and features.random() < WITH_WORKFLOWS:
         plan = replace(plan, workflow_users=1, step_workers=2, is_upgraded=features.random() < 0.15)
+    if plan.seed >= ALL_FEATURES_FROM and dice(plan.seed, "store").random() < WITH_STORE:
+        plan = replace(plan, store_users=2)
     sizes = dice(plan.seed, "bodies")
     if plan.seed >= ALL_FEATURES_FROM and sizes.random() < WITH_BODIES:
         plan = _shaped(plan, LARGE_BODIES, sizes)

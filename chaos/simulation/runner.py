@@ -30,6 +30,7 @@ from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
 from quorate.chaos.simulation.clients.schedule_admin import ScheduleAdmin
 from quorate.chaos.simulation.clients.step_worker import StepWorker
+from quorate.chaos.simulation.clients.store_user import StoreUser
 from quorate.chaos.simulation.clients.topics import Broadcaster
 from quorate.chaos.simulation.clients.uploads import LargeWorker, Uploader
 from quorate.chaos.simulation.clients.worker import Worker
@@ -43,6 +44,7 @@ from quorate.chaos.simulation.invariants.bodies import BACKED_UP, judge_reads
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
+from quorate.chaos.simulation.invariants.store import judge_store
 from quorate.chaos.simulation.invariants.workflows import Change, changes_of, judge_workflows
 from quorate.chaos.simulation.plan import Plan
 from quorate.cluster.bodies import store
@@ -175,12 +177,14 @@ class Simulation:
 
     def _findings(self) -> list[tuple[str, str]]:
         changes, orders = self.judge.members.changes(), self.cluster.operator.orders
+        attempts = self.history.attempts
         intact = [node.name for node in self.cluster.nodes if not node.host.disk.originals]
         return [
             *judge_orders(changes, orders),
-            *judge_reads(self.history.attempts, intact=intact),
+            *judge_reads(attempts, intact=intact),
             *judge_workflows(self._changes),
-            *judge_history(self.judge.ledger, self.history.attempts, seconds=self.world.now),
+            *(judge_store(self.judge.ledger, attempts) if self.plan.store_users else ()),
+            *judge_history(self.judge.ledger, attempts, seconds=self.world.now),
         ]
 
     # A run has three phases: inject faults, heal the cluster, and wait for it to converge.
@@ -302,6 +306,7 @@ class Simulation:
             (StepWorker, plan.step_workers),
             (Uploader, plan.uploaders),
             (LargeWorker, plan.uploaders),
+            (StoreUser, plan.store_users),
             (Archivist, int(plan.body_bytes > 0)),
         )
         for kind, count in kinds:

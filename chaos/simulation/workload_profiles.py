@@ -618,4 +618,44 @@ PROFILES["restored-bodies"] = PROFILES["bodies"]._replace(
     fault_generators=(sequences.put_back, sequences.damage_late),
     shape={**PROFILES["bodies"].shape, "seconds": (20.0,), "is_upgraded": (False,)},
 )
+PROFILES["store"] = WorkloadProfile(
+    "clients compete for the keys of the store, and repeat their writes, while nodes fail",
+    (
+        generators.change_leader,
+        generators.kill,
+        generators.isolate,
+        generators.power_cut,
+        generators.pause,
+    ),
+    (1.5, 3.0),
+    {
+        "nodes": (3,),
+        "seconds": (14.0,),
+        "store_users": (3,),
+        "submitters": (1,),
+        "workers": (1,),
+        "readers": (0,),
+        "is_upgraded": (*[False] * 7, True),
+        "pause_seconds": (0.6,),
+        "burst": (1,),
+        "payload_bytes": (16,),
+        "snapshot_bytes": (4_000, 40_000),
+    },
+    is_drawn=False,
+)
+PROFILES["full-store"] = PROFILES["store"]._replace(
+    why="large values and tasks use up a disk quota that changes when nodes restart",
+    fault_generators=(generators.kill, generators.kill, generators.change_leader),
+    shape={
+        **PROFILES["store"].shape,
+        "is_upgraded": (False,),
+        "disk_quotas": ((*[1_500_000] * 3, 600_000, 3_000_000),),
+        "payload_bytes": (20_000,),
+        "body_bytes": (20_000,),
+        "pack_bytes": (200_000,),
+        "body_cache_bytes": (0, 50_000),
+        "erase_seconds": (6.0,),
+        "snapshot_bytes": (400_000,),
+    },
+)
 DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

@@ -83,6 +83,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile in ("small-quotas", "bodies", "restored-bodies", "uploads")
     },
+    **{
+        name: "the history does not record the store"
+        for name, bug in bugs().items()
+        if bug.profile in ("store", "full-store")
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

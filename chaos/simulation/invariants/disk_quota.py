@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.memory.disk_quota import EVICTED
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
+from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.records.uploads import Uploads
 from quorate.cluster.state_machine.state import State
@@ -58,6 +59,10 @@ class _Scan:
             size = disk_use.outcome_bytes(shared.outcome)
             self.used += size
             self.other_history += 0 if shared.unfinished else size
+        for item in state.of(Store):
+            size = payloads.stored_size(item.payload)
+            self.used += size
+            self.other_history += size if item.is_evictable else 0
         history = self.other_history + sum(each.size for each in self.ended.values())
         self.unended = self.used - history
 

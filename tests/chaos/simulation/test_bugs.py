@@ -44,6 +44,7 @@ PROFILED = (
     "workers-replace-limits",
     *(name for name, bug in bugs().items() if bug.profile == "flooded"),
     *(name for name, bug in bugs().items() if bug.profile in ("small-quotas", "uploads")),
+    *(name for name, bug in bugs().items() if bug.profile in ("store", "full-store")),
     *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed", "workflows")),
 )
 SEEDS_MAX = 20

@@ -1,0 +1,64 @@
+"""A simulated client of the store. All of them compete for a few keys."""
+
+from __future__ import annotations
+
+from quorate.chaos.simulation.clients.clients import Client
+from quorate.chaos.simulation.history import Outcome
+from quorate.cluster.state_machine.records.store import Receipt
+from quorate.cluster.state_machine.store.commands import (
+    STORE_FROM,
+    ClearBucket,
+    DeleteKey,
+    PutKey,
+    Write,
+)
+from quorate.cluster.state_machine.store.queries import ListKeys, ReadKeys
+
+BUCKETS = ("default", "locks")  # The first is also the name of a queue.
+KEYS = ("a", "ab", "b")
+PAUSE_SECONDS = 0.05
+
+
+class StoreUser(Client):
+    """Reads, writes on what it has read, and sends late copies of its writes."""
+
+    async def run(self) -> None:
+        self._known: dict[str, dict[str, int]] = {bucket: {} for bucket in BUCKETS}
+        sent: list[Write] = []
+        while True:
+            await self.rest(PAUSE_SECONDS)
+            bucket, roll = self.dice.choice(BUCKETS), self.dice.random()
+            if roll < 0.35 or not self.knows(STORE_FROM):
+                await self._read(bucket)
+            elif roll < 0.45 and sent:
+                await self._send(self.dice.choice(sent))
+            else:
+                sent.append(self._new_write(bucket, f"{self.name}-{len(sent)}"))
+                await self._send(sent[-1])
+
+    async def _read(self, bucket: str) -> None:
+        known, choice = self._known[bucket], self.dice.choice
+        changes = ReadKeys(bucket, tuple((key, known.get(key)) for key in KEYS))
+        page = ListKeys(bucket, choice((1, 3)), choice((None, *KEYS)), choice(("", *KEYS)))
+        attempt = await self.read(choice((changes, changes, page)))
+        if attempt.outcome is Outcome.OK:
+            known.update((view.key, view.version) for view in attempt.value.views)
+
+    async def _send(self, write: Write) -> None:
+        reply = (await self.write_until_known(lambda _tag: write)).value
+        if isinstance(write, PutKey) and isinstance(reply, Receipt) and write.bucket in BUCKETS:
+            self._known[write.bucket][write.key] = reply.version
+
+    def _new_write(self, bucket: str, write_id: str) -> Write:
+        roll, choice = self.dice.random(), self.dice.choice
+        key, value = choice(KEYS), self.body(write_id)
+        if_version = choice((None, 0, self._known[bucket].get(key)))
+        if roll < 0.03:
+            return ClearBucket(bucket, write_id)
+        if roll < 0.2:
+            return DeleteKey(bucket, key, write_id, if_version)
+        is_evictable = choice((False, True))
+        if roll < 0.5:  # These pile up until the quota is reached.
+            return PutKey("results", write_id, value, "text/plain", write_id, None, is_evictable)
+        options = choice((None, None, 100, 1_000)), is_evictable, roll > 0.9, if_version
+        return PutKey(bucket, key, value, "text/plain", write_id, *options)

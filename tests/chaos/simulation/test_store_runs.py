@@ -1,0 +1,21 @@
+"""The store in simulated clusters. `test_bugs.py` hunts all of its planted bugs."""
+
+import pytest
+
+from quorate.chaos.simulation.plan import draw
+from quorate.chaos.simulation.runner import Verdict, simulate
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("profile", ["store", "full-store"])
+def test_the_store_is_linearizable(profile):
+    report = simulate(draw(0, profile=profile))
+
+    assert (report.verdict, report.violations) == (Verdict.HELD, ())
+
+
+def test_a_write_that_is_applied_twice_is_noticed():
+    report = simulate(draw(0, profile="store"), bug="writes-applied-twice")
+
+    assert report.verdict is Verdict.BROKEN
