@@ -19,6 +19,7 @@ import { queue } from "./pages/queue.js";
 import { queues } from "./pages/queues.js";
 import { schedule } from "./pages/schedule.js";
 import { schedules } from "./pages/schedules.js";
+import { store } from "./pages/store.js";
 import { task } from "./pages/task.js";
 import { tasks } from "./pages/tasks.js";
 import { workers } from "./pages/workers.js";
@@ -40,6 +41,7 @@ const pageOf = ([first, second]) =>
 		workers,
 		cluster,
 		limits,
+		store,
 		log,
 		chaos,
 	})[first];

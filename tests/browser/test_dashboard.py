@@ -32,7 +32,7 @@ pytestmark = pytest.mark.skipif(
 
 PAGES = (
     *("", "queues", "failures", "tasks", "schedules"),
-    *("workers", "cluster", "log", "chaos", "limits"),
+    *("workers", "cluster", "log", "chaos", "limits", "store"),
 )
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 WIDTHS = (360, 1280, 2560)
@@ -374,6 +374,24 @@ def test_a_limit_is_created_and_says_why_a_task_waits(visit: OpenTab) -> None:
         expect(tab.get_by_role("row", name="openai")).to_contain_text("10 in 1 min")
         assert waiting.result(timeout=60) == "yes"
         assert client.limit("openai")["rate"] == {"count": 10, "seconds": 60, "burst": 1}
+        assert opened.errors == []
+
+
+def test_a_key_of_the_store_is_shown_and_deleted(visit: OpenTab) -> None:
+    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
+        opened, key = visit(cluster.url), "a/<b>?"
+        tab = opened.open("queues")
+        tab.get_by_role("link", name="Store").click()
+        client.bucket("locks").put(key, {"holder": "ann"}, ttl=600, final=True)
+
+        tab.get_by_role("link", name="locks").click()
+        tab.get_by_role("link", name=key).click()
+        expect(tab.locator("pre")).to_contain_text('"holder": "ann"')
+        tab.get_by_role("link", name="locks").click()
+        tab.get_by_role("button", name=f"Delete {key}").click()
+        tab.get_by_role("dialog").get_by_role("button", name="Delete").click()
+        expect(tab.locator("main")).to_contain_text("There are no keys")
+        expect(opened.open("log").locator("main")).to_contain_text(f"Deleted in locks: {key}")
         assert opened.errors == []
 
 

@@ -64,10 +64,10 @@ const OTHERS = {
 	limit_deleted: "The {error} was deleted",
 	limit_paused: "The {error} was paused",
 	limit_resumed: "The {error} was resumed",
-	key_stored: "The key {key} in {queue} was stored",
-	key_deleted: "The key {key} in {queue} was deleted",
-	key_expired: "The key {key} in {queue} expired",
-	key_evicted: "The key {key} in {queue} was evicted",
+	key_stored: "Stored in {bucket}: {keys}",
+	key_deleted: "Deleted in {bucket}: {keys}",
+	key_expired: "Expired in {bucket}: {keys}",
+	key_evicted: "Evicted in {bucket}: {keys}",
 	owners_changed: "The {error}",
 	worker_joined: "{worker} joined through {node}",
 	worker_draining: "{worker} gets no more tasks",
@@ -270,6 +270,8 @@ function changes({ events, term }, names, types) {
 		const ids = [...new Set(group.map((event) => event.task_id))];
 		const values = {
 			steps: listed([...new Set(group.map(({ step }) => brief(step, 40)))]),
+			keys: listed(group.map(({ key }) => brief(key, 40))),
+			bucket: queue && link(["store", queue], queue),
 			was: ids.length > 1 ? "were" : "was",
 			worker: id && worker(id, names),
 			queue: queue && link(["queues", queue], queue),

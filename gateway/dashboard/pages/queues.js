@@ -53,7 +53,7 @@ export const queues = {
 	view({ queues: listed, next, workers, history }) {
 		if (!listed.length) {
 			return [
-				h("h1", "Queues"),
+				titled("Queues", link(["store"], "Store")),
 				empty(
 					"No queue has tasks",
 					p("A queue exists as soon as a task names it:"),
@@ -70,6 +70,7 @@ export const queues = {
 			titled(
 				["Queues", h("small", `${number(listed.length)}${next ? " and more" : ""}`)],
 				link(["limits"], "Limits"),
+				link(["store"], "Store"),
 			),
 			table("Queues", COLUMNS, rows),
 			next && p(`Only the first ${number(listed.length)} queues are shown.`),

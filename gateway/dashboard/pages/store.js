@@ -1,0 +1,78 @@
+// The store: its buckets, the keys of one, and the value of one of these.
+
+import { change, part, read } from "../api.js";
+import { ask } from "../ask.js";
+import { h } from "../dom.js";
+import { bytes, number, time } from "../format.js";
+import {
+	block,
+	empty,
+	link,
+	nextPage,
+	p,
+	request,
+	rowButton,
+	rowLink,
+	table,
+	titled,
+} from "../parts.js";
+
+const BUCKETS = { Bucket: "grow", Keys: "n", Size: "n" };
+const KEYS = { Key: "grow", Version: "n wide", Size: "n", Expires: "wide", "": "actions" };
+
+const urlOf = (path) => path.map(part).join("/");
+
+export const store = {
+	title: ({ path }) => path[2] ?? path[1] ?? "Store",
+	events: () => ({ kind: "key_stored,key_deleted,key_expired,key_evicted" }),
+	load: ({ path, query }) =>
+		read(urlOf(path), { cursor: query.cursor, values: path.length === 2 ? "false" : null }),
+
+	view({ buckets, entries, next, value, version }, { path }) {
+		const above = path[1]
+			? link(path.slice(0, -1), path[2] ? path[1] : "Store")
+			: link(["queues"], "Queues");
+		const rows = buckets?.map(bucketRow) ?? entries?.map((one) => keyRow([...path, one.key], one));
+		return [
+			h("p.crumbs", above),
+			titled(store.title({ path })),
+			!rows && block(`Version ${version}`, value),
+			rows?.length > 0 && table("Store", buckets ? BUCKETS : KEYS, rows),
+			rows?.length === 0 &&
+				empty(
+					"There are no keys",
+					p("Store a value:"),
+					request("store/cursors/orders", '{"value": 41}', "-X PUT "),
+				),
+			next && h("p.pages", nextPage(path, { cursor: next }, "Next page →")),
+		];
+	},
+};
+
+const bucketRow = (one) => ({
+	key: one.name,
+	cells: [rowLink(["store", one.name], one.name), number(one.count), bytes(one.bytes)],
+});
+
+const keyRow = (path, one) => ({
+	key: one.key,
+	cells: [
+		[
+			rowLink(path, one.key),
+			["final", "evictable"].map((tag) => one[tag] && h("span.tag.wide", tag)),
+		],
+		String(one.version),
+		bytes(one.bytes),
+		one.expires_at ? time(one.expires_at) : "never",
+		rowButton("Delete", one.key, () => remove(path), { role: "store" }),
+	],
+});
+
+const remove = (path) =>
+	ask({
+		question: `Delete ${path[2]}?`,
+		detail: "If it is a lock, its holder is not told.",
+		isDangerous: true,
+		run: () => change("DELETE", urlOf(path)),
+		done: `${path[2]} is deleted.`,
+	});
