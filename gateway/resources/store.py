@@ -17,6 +17,7 @@ from quorate.cluster.state_machine.events import EVENT_ERROR_MAX
 from quorate.cluster.state_machine.records.store import MISSING, Store
 from quorate.cluster.state_machine.store.commands import (
     STORE_FROM,
+    TTL_SECONDS_MAX,
     VALUE_BYTES_MAX,
     ClearBucket,
     DeleteKey,
@@ -54,7 +55,6 @@ from quorate.gateway.wire.encoding import encode
 
 KEY_CHARACTERS_MAX = EVENT_ERROR_MAX  # An event has the whole key, by which it wakes the readers.
 KEYS_MAX = 1_000  # In one read.
-TTL_SECONDS_MAX = 10 * 365 * 86_400
 
 _KEY_PATTERN = rf"[^\x00-\x1f\x7f]{{1,{KEY_CHARACTERS_MAX}}}"
 _is_key = re.compile(_KEY_PATTERN).fullmatch

@@ -60,6 +60,7 @@ COMMANDS = {
     "queues": Home("queues", "queues", "List queues; limit, pause, resume or purge one"),
     "limits": Home("limits", "limits", "List the limits that tasks share; set or delete one"),
     "schedules": Home("schedules", "schedules", "List schedules, change or apply them"),
+    "store": Home("store", "store", "List, read, write and watch the keys of the store"),
     "apply": Home("apply", "apply", "Set the limits, queues and schedules that code declares"),
     "dlq": Home("dead_letters", "dlq", "List dead letters; retry or delete them"),
     "workers": Home("workers", "workers", "List workers, or drain one"),

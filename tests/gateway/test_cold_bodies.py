@@ -332,3 +332,13 @@ async def test_a_lost_body_does_not_tell_of_a_hidden_task(node, guarded):  # noq
 
     async with aiohttp.ClientSession(guarded.url, headers=headers) as other:
         assert (await call(other, "GET", f"/tasks/{task_id}"))[0] == 404
+
+
+async def test_values_of_the_store_are_read_from_files(node):
+    path = f"/store/{node.queue}"
+    await call(node.http, "PUT", f"{path}/k", value=large("first"))
+
+    assert (await node.get(f"{path}/k"))["value"] == large("first")
+    assert (await node.get(path))["entries"][0]["value"] == large("first")
+    _, lost = await call(node.http, "PUT", f"{path}/k", value=2, if_version=0)
+    assert (lost["stored"], lost["value"]) == (False, large("first"))

@@ -1,0 +1,194 @@
+"""`quorate store`: list the buckets; read, write, watch and delete their keys."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+import click
+
+from quorate.cluster.state_machine.store.commands import TTL_SECONDS_MAX
+from quorate.gateway.client.client import Client
+from quorate.gateway.client.failover import Object
+from quorate.gateway.client.store import Entry
+from quorate.gateway.schema import timestamps
+from quorate.node.commands.calls import ListGroup, confirm, hand_down, with_client, yes_option
+from quorate.node.commands.options import SECONDS_MAX, Number, client_options, json_value
+from quorate.node.commands.output import as_json, print_table
+from quorate.node.terminal import echo
+
+COLUMNS = ("key", "version", "expires_at", "value")
+VALUE_CHARACTERS_MAX = 60  # In a table.
+
+version_option = click.option(
+    "--if-version",
+    type=click.IntRange(0, (1 << 53) - 1),
+    metavar="VERSION",
+    help="Fail unless the key has this version. A missing key has version 0.",
+)
+
+
+@click.group("store", cls=ListGroup)
+@client_options
+@click.pass_context
+def store(context: click.Context, *, url: str, patience: float, wants_json: bool) -> int:
+    """List the buckets of the key-value store."""
+    if hand_down(context, url=url, patience=patience, wants_json=wants_json):
+        return 0
+
+    async def work(client: Client) -> int:
+        print_table(await client.buckets(), ("name", "count", "bytes"), wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@store.command("keys")
+@click.argument("bucket")
+@click.option("--prefix", default="", help="Only keys that begin with this text.")
+@client_options
+def list_keys(*, bucket: str, prefix: str, url: str, patience: float, wants_json: bool) -> int:
+    """List the keys of BUCKET with their values."""
+
+    async def work(client: Client) -> int:
+        rows = []
+        async for entry in client.bucket(bucket).entries(prefix):
+            if wants_json:
+                echo(as_json(_fields(entry)))
+            else:
+                rows.append(_fields(entry) | {"value": _brief(entry.value)})
+        print_table(rows, COLUMNS, wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@store.command()
+@click.argument("bucket")
+@click.argument("key")
+@click.option(
+    "--wait",
+    type=Number(0, SECONDS_MAX),
+    default=0,
+    metavar="SECONDS",
+    help="Wait for a missing key.",
+)
+@client_options
+def get(*, bucket: str, key: str, wait: float, url: str, patience: float, wants_json: bool) -> int:
+    """Print the value of KEY as JSON. With --json, print its version and options too."""
+
+    async def work(client: Client) -> int:
+        entry = await client.bucket(bucket).get(key, wait=wait)
+        if entry is None:
+            return _failed(f"there is no key {key} in {bucket}")
+        echo(as_json(_fields(entry) if wants_json else entry.value))
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@store.command()
+@click.argument("bucket")
+@click.argument("key")
+@click.argument("data", metavar="JSON")
+@click.option(
+    "--ttl",
+    type=Number(0.001, TTL_SECONDS_MAX),
+    metavar="SECONDS",
+    help="Delete the key after this time.",
+)
+@version_option
+@click.option("--evictable", is_flag=True, help="Let the key be deleted when space is short.")
+@click.option("--final", is_flag=True, help="Refuse later puts without --if-version.")
+@client_options
+def put(
+    *, bucket: str, key: str, data: str, url: str, patience: float, wants_json: bool, **options: Any
+) -> int:
+    """Store JSON as the value of KEY, and print its version."""
+    value = json_value(data)
+
+    async def work(client: Client) -> int:
+        written = await client.bucket(bucket).put(key, value, **options)
+        if wants_json:
+            echo(
+                as_json(
+                    {"stored": written.stored, "version": written.version, "count": written.count}
+                )
+            )
+        elif written:
+            echo(str(written.version))
+        final = "is final, and " if options["if_version"] is None else ""
+        return 0 if written else _failed(f"not stored: {key} {final}has version {written.version}")
+
+    return with_client(url, patience, work)
+
+
+@store.command()
+@click.argument("bucket")
+@click.argument("key")
+@version_option
+@client_options
+def delete(
+    *, bucket: str, key: str, if_version: int | None, url: str, patience: float, wants_json: bool
+) -> int:
+    """Delete KEY."""
+
+    async def work(client: Client) -> int:
+        if not await client.bucket(bucket).delete(key, if_version=if_version):
+            version = "" if if_version is None else f" with version {if_version}"
+            return _failed(f"there is no key {key}{version} in {bucket}")
+        print_table([{"key": key, "change": "deleted"}], ("key", "change"), wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@store.command()
+@click.argument("bucket")
+@yes_option
+@client_options
+def clear(*, bucket: str, yes: bool, url: str, patience: float, wants_json: bool) -> int:
+    """Delete all keys of BUCKET."""
+    if not yes:
+        confirm(f"Delete all keys of {bucket}?")
+
+    async def work(client: Client) -> int:
+        await client.bucket(bucket).clear()
+        row = {"name": bucket, "change": "cleared"}
+        print_table([row], ("name", "change"), wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@store.command()
+@click.argument("bucket")
+@click.argument("keys", metavar="KEY...", nargs=-1, required=True)
+@client_options
+def watch(
+    *, bucket: str, keys: tuple[str, ...], url: str, patience: float, wants_json: bool
+) -> int:
+    """Print each KEY now, and again when it changes."""
+
+    async def work(client: Client) -> int:
+        async for entry in client.bucket(bucket).watch(*keys):
+            value = f"{entry.version}  {as_json(entry.value)}" if entry.version else "missing"
+            echo(as_json(_fields(entry)) if wants_json else f"{entry.key}  {value}")
+        return 0
+
+    return with_client(url, patience, work)
+
+
+def _fields(entry: Entry) -> Object:
+    expires = entry.expires_at and timestamps.written(round(entry.expires_at.timestamp() * 1000))
+    return asdict(entry) | {"expires_at": expires}
+
+
+def _brief(value: object) -> str:
+    text = as_json(value)
+    return text if len(text) <= VALUE_CHARACTERS_MAX else f"{text[:VALUE_CHARACTERS_MAX]}…"
+
+
+def _failed(message: str) -> int:
+    echo(f"quorate: {message}", err=True)
+    return 1
