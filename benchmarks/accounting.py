@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.output.commands import KeepLogs
 from quorate.cluster.state_machine.payloads import JSON, Stored
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import WorkerLeases
+from quorate.cluster.state_machine.store.commands import PutKey
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 from quorate.cluster.state_machine.versions import NEWEST_VERSION
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Signal, Suspend
@@ -225,6 +226,22 @@ def _outcome(rng: random.Random, task_id: str, token: int) -> Command[Any]:
     return Complete(task_id, token, rng.randbytes(rng.randrange(2_000)), JSON)
 
 
+def stored_keys(log: Log) -> None:
+    """Evictable values in one bucket of the store, with the receipts of their puts."""
+    _put_keys(log, lambda: "results")
+
+
+def small_buckets(log: Log) -> None:
+    """The same, with a bucket for each value."""
+    _put_keys(log, log.uuid)
+
+
+def _put_keys(log: Log, bucket: Callable[[], str]) -> None:
+    for _ in range(200):
+        options = bytes(PAYLOAD_BYTES), JSON, log.uuid(), DAY_MS, True
+        log.entry(*(PutKey(bucket(), log.uuid(), *options) for _ in range(BATCH_TASKS)))
+
+
 MIXES: Mapping[str, Callable[[Log], None]] = {
     mix.__name__: mix
     for mix in (
@@ -241,6 +258,8 @@ MIXES: Mapping[str, Callable[[Log], None]] = {
         signals,
         chains,
         joins,
+        stored_keys,
+        small_buckets,
     )
 }
 

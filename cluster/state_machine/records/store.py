@@ -13,8 +13,8 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 MISSING: Final = 0  # The version of a key that does not exist.
-ITEM_BYTES: Final = 190
-BUCKET_BYTES: Final = 600  # With its name.
+ITEM_BYTES: Final = 230
+BUCKET_BYTES: Final = 500  # With its name.
 RECEIPT_BYTES: Final = 200
 
 by_key: Final = attrgetter("key")

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.scope import (
 )
 from quorate.cluster.state_machine.searches.failures import ListFailures
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListTasks
+from quorate.cluster.state_machine.store.commands import ClearBucket
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Submit
 
 TASK = NewTask.of("a", "t", b"", "json")
@@ -42,6 +43,7 @@ def scope_of(request):
     [
         (RaiseVersion(2), [AllQueues()]),
         (PauseQueue("shop"), [UsesQueue("shop")]),
+        (ClearBucket("shop"), [UsesQueue("shop")]),
         (Cancel("a"), [UsesTask("a")]),
         (Drain("w"), [UsesWorker("w")]),
         (Submit((TASK,)), [AddsTasks((TASK,))]),
