@@ -217,6 +217,7 @@ async def _end_connections(app: web.Application) -> None:
     service.is_stopping = True
     service.notifier.close()
     service.readers.close()
+    service.replica.topics.buffer.wake_all()
     notified: set[Peer] = set()
     while new_peers := service.peers - notified:  # More peers may connect while others close.
         notified |= new_peers

@@ -61,6 +61,18 @@ class Caller(NamedTuple):
         wrong = "name one of them in `queue` (--queue)" if queue is None else f"not for {queue}"
         raise self._forbidden(f"{wrong}{advice}")
 
+    def check_prefix(self, prefix: str) -> None:
+        """Refuse the request unless the token is valid for some name that begins with *prefix*.
+
+        Raises:
+            Problem: 403 naming the token's queues.
+        """
+        for pattern in ("*",) if self.queues is None else self.queues:
+            head, star, _ = pattern.partition("*")
+            if head.startswith(prefix) or (star and prefix.startswith(head)):
+                return
+        raise self._forbidden(f"not for names that begin with {prefix}")
+
     def check_hidden(self, queue: str, what: str) -> None:
         """Like `check_queue`, for a queue that the caller has not named. *what* describes it.
 

@@ -13,6 +13,7 @@ class Role(StrEnum):
     SUBMIT = "submit"  # Submit tasks; get, follow or cancel a task by its id.
     WORK = "work"  # Run tasks as a worker.
     STORE = "store"  # Read and write the keys of the store.
+    TOPICS = "topics"  # Publish and subscribe.
     OPERATE = "operate"  # Change tasks, queues, schedules, limits and workers.
     ADMIN = "admin"  # Add and remove nodes, and upgrade the cluster.
 
@@ -23,12 +24,13 @@ READ: Roles = (Role.READ,)
 SUBMIT: Roles = (Role.SUBMIT,)
 WORK: Roles = (Role.WORK,)
 STORE: Roles = (Role.STORE,)
+TOPICS: Roles = (Role.TOPICS,)
 OPERATE: Roles = (Role.OPERATE,)
 ADMIN: Roles = (Role.ADMIN,)
 ALL: Roles = tuple(Role)
 OPEN: Roles = ()  # For routes that need no token.
 
-_INCLUDED = {Role.OPERATE: (Role.READ, Role.STORE), Role.ADMIN: ALL}
+_INCLUDED = {Role.OPERATE: (Role.READ, Role.STORE, Role.TOPICS), Role.ADMIN: ALL}
 
 
 def with_included(roles: Iterable[Role]) -> frozenset[Role]:

@@ -33,6 +33,7 @@ from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.schedules import BlockingSchedules
 from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
+from quorate.gateway.client.topics import Message
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -200,7 +201,21 @@ class BlockingClient(BlockingSchedules):
         """Return a bucket of the store, as `Client.bucket` does."""
         return BlockingBucket(self._original.bucket(name), self._portal, self)
 
+    def subscribe(
+        self, prefix: str = "", *, on_gap: Callable[[], object] | None = None
+    ) -> Iterator[Message]:
+        """Return the messages from now on, as `Client.subscribe` does."""
+        subscription = self._portal.run(self._original.subscribe(prefix, on_gap=on_gap))
+
+        def next_message() -> Message:
+            while (message := subscription._take()) is None:
+                self._portal.run(subscription._fetch())
+            return message
+
+        return iter(next_message, None)
+
     call = blocking(Client.call)
+    publish = blocking(Client.publish)
     buckets = blocking(Client.buckets)
     task = blocking(Client.task)
     tasks = iterating(Client.tasks)

@@ -24,6 +24,7 @@ from quorate.gateway.client.submissions import (
     check_data,
     submission_of,
 )
+from quorate.gateway.client.topics import Topics
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
@@ -35,7 +36,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Client(Pages, Queues, FlowControl, Schedules, Buckets, Work):
+class Client(Pages, Queues, FlowControl, Schedules, Buckets, Topics, Work):
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
     To close its connections early, use it as an async context manager, or call `close`.

@@ -12,7 +12,7 @@ READS = frozenset({
     "access", "cluster", "cluster_history", "cluster_log", "dead_letters", "failures", "health",
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
-    "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys",
+    "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",

@@ -18,6 +18,7 @@ from quorate.gateway.resources import (
     store,
     task_types,
     tasks,
+    topics,
     workers,
 )
 from quorate.gateway.schema.resource import CALL, Route
@@ -35,6 +36,7 @@ RESOURCES = (
     operations.resource,
     schedules.resource,
     store.resource,
+    topics.resource,
     workers.resource,
     cluster.resource,
 )

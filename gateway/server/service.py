@@ -39,6 +39,7 @@ from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
+from quorate.gateway.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
 
@@ -95,6 +96,7 @@ class Service:
     notifier: Notifier = field(default_factory=Notifier)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
+    start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
     is_stopping: bool = False  # If true, new requests are refused.
     knows_rules: bool = False  # Whether `learn_rules` has succeeded.
     # Held while a large page is built.

@@ -64,6 +64,8 @@ COMMANDS = {
     "apply": Home("apply", "apply", "Set the limits, queues and schedules that code declares"),
     "dlq": Home("dead_letters", "dlq", "List dead letters; retry or delete them"),
     "workers": Home("workers", "workers", "List workers, or drain one"),
+    "publish": Home("topics", "publish", "Send a message to the subscribers of a topic"),
+    "subscribe": Home("topics", "subscribe", "Follow the messages of topics"),
     "events": Home("events", "events", "Follow the events of tasks, queues and workers"),
     "monitor": Home("events", "monitor", "Follow the commands in the replicated log"),
     "keys": Home("events", "keys", "Count the stored records by kind"),

@@ -1,0 +1,78 @@
+"""The client's methods for topics."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+from quorate.gateway.client.calls import Calls
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.sendable import Sendable
+
+WAIT_SECONDS = 20.0
+
+
+class Message(NamedTuple):
+    """A message that was published to a topic."""
+
+    topic: str
+    data: Any
+
+
+class Subscription:
+    """An endless async iterator of messages, for one reader. It need not be closed."""
+
+    def __init__(self, calls: Calls, prefix: str, on_gap: Callable[[], object] | None) -> None:
+        self._calls = calls
+        self._on_gap = on_gap
+        self._query = {"prefix": prefix} if prefix else {}
+        self._unread: deque[Message] = deque()
+        self._has_gap = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Message:
+        while (message := self._take()) is None:
+            await self._fetch()
+        return message
+
+    # `BlockingClient` uses these steps too, so that `on_gap` runs on the reader's thread.
+
+    async def _fetch(self, wait: float = WAIT_SECONDS) -> None:
+        page = await self._calls.call("subscribe", self._query, wait=wait)
+        self._query["cursor"] = page["next"]
+        self._has_gap |= page["gap"]
+        self._unread.extend(Message(each["topic"], each["data"]) for each in page["messages"])
+
+    def _take(self) -> Message | None:
+        had_gap, self._has_gap = self._has_gap, False
+        if had_gap and self._on_gap is not None:
+            self._on_gap()
+        return self._unread.popleft() if self._unread else None
+
+
+class Topics(Calls):
+    """Operations on topics."""
+
+    async def publish(self, topic: str, data: Sendable = None) -> None:
+        """Send *data* to the present subscribers of *topic*, at most once.
+
+        Raises:
+            OutcomeUnknown: the response was lost. The client does not repeat a message.
+        """
+        await self.call("publish", {"name": topic, "data": data})
+
+    async def subscribe(
+        self, prefix: str = "", *, on_gap: Callable[[], object] | None = None
+    ) -> Subscription:
+        """Return the messages that are published from now on to topics that begin with *prefix*.
+
+        *on_gap* is called where messages may be missing: the reader was too slow, it has moved to
+        another node, or a link between nodes has failed.
+        """
+        subscription = Subscription(self, prefix, on_gap)
+        await subscription._fetch(wait=0)
+        return subscription

@@ -1,0 +1,176 @@
+"""`/topics`: publish messages, and subscribe to them. Nothing here uses the log or the state."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Annotated, NamedTuple, TypedDict
+
+from aiohttp import web
+from prometheus_client.core import Metric
+
+from quorate.cluster.topics.buffer import Message
+from quorate.cluster.topics.relay import MESSAGE_BYTES_MAX
+from quorate.gateway.access.callers import Caller
+from quorate.gateway.access.permits import renewed_caller, while_allowed
+from quorate.gateway.access.roles import READ, TOPICS
+from quorate.gateway.resources.polls import WAIT, cursor_field
+from quorate.gateway.resources.submissions import bounded
+from quorate.gateway.schema import field_types, metrics, queries
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.resource import OWN_QUEUES, PATH_NAME, Resource
+from quorate.gateway.schema.responses import Reply, SuccessResponse
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server import streams, time_slices
+from quorate.gateway.server.calls import Body, BodyParser, Call, HttpCall
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.encoding import Format, Stored, pack, written
+
+resource = Resource("/topics", key=PATH_NAME)
+
+# Publishing.
+
+DATA = Field("data", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
+PUBLICATION = Shape("Publication", DATA)
+
+
+def _content_of(body: Body) -> bytes:
+    return bounded(pack(PUBLICATION.parse(body.value)[DATA]), "data", bytes_max=MESSAGE_BYTES_MAX)
+
+
+@resource.route(
+    "POST",
+    "/{name}",
+    roles=TOPICS,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    body=BodyParser(PUBLICATION, _content_of),
+)
+async def publish(call: Call, name: str, content: bytes) -> Reply[SuccessResponse]:
+    """Send a message to the present subscribers of a topic, at most once. It is not stored."""
+    if caller := renewed_caller():
+        caller.check_queue(name)
+    call.service.replica.topics.publish(Message(name, content))
+    return Reply({"success": True})
+
+
+# Subscribing.
+
+PREFIX = Field("prefix", field_types.name(), "Only topics whose names begin with this text.")
+CURSOR = cursor_field(
+    "m[0-9a-f]{8}-[0-9a-f]{1,15}",
+    "The `next` value of the previous response. Without it, the subscription begins now. For "
+    f"server-sent events, the header {streams.LAST_SEEN} takes precedence.",
+)
+KEEP_ALIVE_SECONDS = 15.0
+
+
+class _Subscriber(NamedTuple):
+    prefix: str
+    cursor: str | None
+    wait_seconds: float
+
+    def check(self, caller: Caller | None) -> None:
+        if caller is not None:
+            caller.check_prefix(self.prefix)
+
+
+def _subscriber_of(members: Members) -> _Subscriber:
+    seconds = min(members[WAIT] / 1000, queries.WAIT_SECONDS_MAX)
+    return _Subscriber(members.get(PREFIX, ""), members.get(CURSOR, None), seconds)
+
+
+_QUERY = queries.query_of(_subscriber_of, PREFIX, CURSOR, WAIT)
+
+
+class _Message(TypedDict):
+    topic: str
+    data: object
+
+
+class MessagesResponse(TypedDict):
+    messages: list[_Message]
+    next: Annotated[str, "The cursor after these messages. On another node, it gives a gap."]
+    gap: Annotated[bool, "Whether messages may be missing between `cursor` and these."]
+
+
+async def _stream_messages(request: web.Request, service: Service) -> web.StreamResponse:
+    query = dict(HttpCall(service, request).query)
+    if seen := request.headers.get(streams.LAST_SEEN):
+        query[CURSOR.name] = seen
+    subscriber = _QUERY.parse(query)
+    page = await _page(service, subscriber._replace(wait_seconds=0))
+    response = web.StreamResponse(headers=streams.EVENT_HEADERS)
+    await response.prepare(request)
+    if request.method != "HEAD":
+        with suppress(Problem):  # The subscriber gets the error when it reconnects.
+            await streams.send(request, response, f"retry: {streams.RETRY_MS}\n\n".encode())
+            while not service.is_stopping:
+                await streams.send(request, response, await _frames(page))
+                subscriber = _Subscriber(subscriber.prefix, page["next"], KEEP_ALIVE_SECONDS)
+                page = await _page(service, subscriber)
+    async with streams.unless_stalled(request, streams.STALLED_SECONDS):
+        await response.write_eof()
+    return response
+
+
+@resource.get("", roles=TOPICS + READ, scope=OWN_QUEUES, query=_QUERY, events=_stream_messages)
+async def subscribe(call: Call, subscriber: _Subscriber) -> Reply[MessagesResponse]:
+    """Get the messages after a cursor, or wait for the next ones.
+
+    With `Accept: text/event-stream`, the messages are streamed.
+    """
+    return Reply(await _page(call.service, subscriber))
+
+
+async def _page(service: Service, subscriber: _Subscriber) -> MessagesResponse:
+    buffer, (prefix, cursor, seconds) = service.replica.topics.buffer, subscriber
+    own = f"m{service.start_id}-"
+    position, is_gap = buffer.end, cursor is not None
+    if cursor is not None and cursor.startswith(own):
+        position, is_gap = int(cursor.removeprefix(own), 16), False
+    until = service.now() + seconds
+    while True:
+        await time_slices.next_step()
+        subscriber.check(caller := renewed_caller())
+        page = buffer.page(prefix, position)
+        messages: list[_Message] = [
+            {"topic": topic, "data": Stored(content, Format.MSGPACK)}
+            for topic, content in page.messages
+            if caller is None or caller.may_use(topic)
+        ]
+        is_gap |= page.follows_gap
+        if messages or is_gap or service.is_stopping or service.now() >= until:
+            return {"messages": messages, "next": f"{own}{page.next:x}", "gap": is_gap}
+        async with while_allowed(subscriber.check):
+            position = await buffer.wait(prefix, page.next, until - service.now())
+
+
+async def _frames(page: MessagesResponse) -> bytes:
+    """A page as server-sent events.
+
+    Until its end, the id is a cursor of no node. So a subscriber that has received only a part of
+    the page continues with a gap, and gets no message twice.
+    """
+    frames = [b"id: m00000000-0\n\n"] if page["messages"] else []
+    if page["gap"]:
+        frames.append(b"event: gap\ndata: {}\n\n")
+    for message in page["messages"]:
+        await time_slices.next_step()
+        frames.append(b"data: %b\n\n" % await written(message, Format.JSON))
+    return b"".join((*frames, f"id: {page['next']}\n\n".encode()))
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    topics = service.replica.topics
+    return [
+        metrics.counter("topic_messages", "Messages published on this node.", topics.published),
+        metrics.counter(
+            "topic_messages_dropped",
+            "Messages that a congested link did not take to another node.",
+            topics.dropped,
+        ),
+        metrics.gauge("topic_subscribers", "Subscribers that wait.", topics.buffer.waiting),
+        metrics.gauge("topic_bytes", "Memory that recent and unsent messages use.", topics.size),
+    ]
