@@ -74,7 +74,7 @@ SEAMS_OF_TIME = {
     "node/worker/builtin_tasks.py": "the built-in types put a timestamp into their results",
     "node/logs.py": "log lines say when",
     "gateway/tracing/spans.py": "spans of the past need the time when they ended",
-    "node/worker/worker.py": "measures runs that are shorter than a tick of the loop's clock",
+    "node/worker/session_driver.py": "measures runs that are shorter than a tick of the loop",
     "node/worker/heartbeat_process.py": "sends heartbeats on time, without an event loop",
     "node/queuesync/frames.py": "limits how long a frame and a worker's wait may take",
     "node/local/up.py": "prints how long the cluster took to start",

@@ -7,7 +7,9 @@ gevent turns Python's threads into greenlets of one real thread, which can run o
 from __future__ import annotations
 
 import asyncio
+import importlib.util
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -64,6 +66,18 @@ def start_thread(work: Callable[[], None], name: str) -> Callable[[], None]:
     sys.modules["gevent"].get_hub()
     monkey.get_original("_thread", "start_new_thread")(run, ())
     return lambda: result_of(ended)
+
+
+def real_popen() -> type[subprocess.Popen[bytes]]:
+    """Python's own `Popen`. That of gevent works only on the main thread."""
+    if _monkey() is None:
+        return subprocess.Popen
+    # gevent also removes what the original class needs from its module, so load it again.
+    spec: Any = subprocess.__spec__
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    popen: type[subprocess.Popen[bytes]] = module.Popen
+    return popen
 
 
 def result_of(future: Future[T]) -> T:

@@ -24,6 +24,7 @@ from typing import Any, Protocol, Self
 
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.rotation import Rotation
+from quorate.gateway.client.threads import real_popen
 from quorate.gateway.client.urls import without_password
 from quorate.node.logs import Rarely
 from quorate.node.worker import heartbeat_process
@@ -221,7 +222,7 @@ class HeartbeatSender:
 def _start_process(link: socket.socket, leases: int) -> subprocess.Popen[bytes]:
     """Start the process in its own Unix session, so that only the worker gets Ctrl-C."""
     descriptors = (link.fileno(), leases)
-    return subprocess.Popen(  # noqa: S603 - Our own program.
+    return real_popen()(
         # Run it without `site` and the user's environment variables, which it does not need.
         [
             *(sys.executable, "-I", "-S", heartbeat_process.__file__),

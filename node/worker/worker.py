@@ -1,7 +1,7 @@
 """The worker: receives tasks from any node, runs their handlers and reports the outcomes.
 
 It only connects the parts: `session.py` decides what to do, `executor.py` runs a handler, and
-`connection.py` keeps the connection. Only the cluster decides that a lease has expired, never the
+`session_driver.py` talks to the nodes. Only the cluster decides that a lease has expired, never the
 worker's clock.
 """
 
@@ -12,8 +12,7 @@ import contextvars
 import logging
 import os
 import socket
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -21,24 +20,17 @@ from typing import Any
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.declarations import Limit
 from quorate.gateway.client.defaults import cluster_of_worker
-from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.middleware import Middleware
 from quorate.gateway.client.urls import parse_urls
-from quorate.gateway.wire.frames import Pushed
-from quorate.gateway.wire.ids import new_id
-from quorate.node.local.child_process import announce
 from quorate.node.logs import is_on_terminal
 from quorate.node.runtime import unless_set
 from quorate.node.signals import stop_signal
-from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
 from quorate.node.worker.blocked_runs import BlockedRuns
-from quorate.node.worker.connection import WorkerConnection
 from quorate.node.worker.context import Context
 from quorate.node.worker.declared import limits_in
 from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.handlers import by_type, on_thread
-from quorate.node.worker.heartbeat import Beat, HeartbeatSender
 from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.missing_limits import create_missing
 from quorate.node.worker.open_resources import Resources, WorkerResources
@@ -47,14 +39,13 @@ from quorate.node.worker.output import OutputSender, RunOutput
 from quorate.node.worker.process_pool import Processes, ProcessSetup
 from quorate.node.worker.run_logs import log_end, mark_records
 from quorate.node.worker.sentry_scopes import in_own_scopes, modules_that_set_up
-from quorate.node.worker.session import Session
+from quorate.node.worker.session_driver import SessionDriver
 from quorate.node.worker.steps.link import WorkerSteps
 from quorate.node.worker.steps.saving import Shared
 from quorate.node.worker.tasks import Handler, options_of, queues_of
 from quorate.node.worker.traces import traced
 from quorate.node.worker.waits import Waiting
 
-LEAVE_TIMEOUT_SECONDS = 5.0
 # If a signal ends a handler's process, the worker waits this long before it reports the task as
 # failed. If the worker itself gets a stop signal in that time, it returns the task to its queue
 # instead.
@@ -97,7 +88,7 @@ class WorkerSettings:
     client_key: str | Path | None = None
 
 
-class TaskWorker:
+class TaskWorker(SessionDriver):
     """Runs the tasks for which it has handlers, at most one per slot at a time."""
 
     def __init__(
@@ -121,29 +112,21 @@ class TaskWorker:
         self._handlers = by_type(handlers if settings.uses_processes else map(on_thread, handlers))
         self._limits = limits_in(self._handlers.values() if limits is None else limits)
         self._settings = settings
-        self._urls = parse_urls(settings.urls)
-        self._resources = WorkerResources(resources, on_failure=self.stop)
-        self._own_middleware = checked(middleware)
-        self._session = Session(_describe(self._handlers, settings), new_id, time.monotonic)
-        self._credentials = Credentials.given(
+        urls = parse_urls(settings.urls)
+        credentials = Credentials.given(
             settings.token, settings.ca_file, settings.client_cert, settings.client_key
         )
-        self._link = WorkerConnection(
-            self._urls, name=settings.name, listener=self, credentials=self._credentials
-        )
+        super().__init__(_describe(self._handlers, settings), urls, credentials)
+        self._resources = WorkerResources(resources, on_failure=self.stop)
+        self._own_middleware = checked(middleware)
         self._processes = Processes(
             settings.name,
             runs_max=settings.process_runs_max,
             memory_bytes_max=settings.process_memory_bytes_max,
             setup=self._process_setup(),
         )
-        self._is_acting = self._is_batch_planned = False
-        self._overdue: asyncio.TimerHandle | None = None
-        self._heartbeats: HeartbeatSender | None = None
         self._runs: dict[int, HandlerRun] = {}  # The handlers that have not ended, by lease token.
-        self._changed = asyncio.Event()
         self._is_stopping = asyncio.Event()
-        self._has_joined = False
         self._blocked = BlockedRuns(settings.restart_when_blocked)
         self.wants_restart = False  # `run` has ended because too many slots are blocked.
 
@@ -163,10 +146,6 @@ class TaskWorker:
         self._is_stopping.set()
         self._session.drain()
         self._act()
-
-    async def joined(self) -> None:
-        """Wait until the worker is registered. If registration is rejected, `run` raises."""
-        await self._until(lambda: self._has_joined)
 
     async def run_until_signal(self) -> int:
         """Run until SIGTERM or SIGINT, and return the exit status."""
@@ -225,38 +204,15 @@ class TaskWorker:
         keeps_logs = self._settings.keep_logs
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
         self._steps = WorkerSteps(self._link.call, Shared(self._loop, self._settings.replay))
-        async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
-            self._session.leases.renewed = self._heartbeats.leases
-            linking = asyncio.create_task(self._link.run())
-            serving = asyncio.create_task(self._serve())
-            try:
-                await asyncio.wait((linking, serving), return_when=asyncio.FIRST_COMPLETED)
-                await (serving if serving.done() else linking)
-            except asyncio.CancelledError:
-                serving.cancel()
-                self._session.give_up()
-                await self._leave()
-                raise
-            finally:
-                # Give the waiting tasks back first, so that none of them starts in a slot that a
-                # stopped task frees.
-                self._session.leases.return_waiting()
-                for task in (linking, serving):
-                    task.cancel()
-                await asyncio.gather(linking, serving, return_exceptions=True)
-                await asyncio.gather(*(run.abandon() for run in list(self._runs.values())))
-                await self._output.close()
-                await self._processes.close()
+        await super()._work()
 
-    async def _serve(self) -> None:
-        session = self._session
-        await self._until(lambda: session.is_draining or session.refused is not None)
-        if session.refused is not None:
-            raise refusal(*session.refused)
-        await self._drain()
+    async def _close_runs(self) -> None:
+        await asyncio.gather(*(run.abandon() for run in list(self._runs.values())))
+        await self._output.close()
+        await self._processes.close()
 
     async def _drain(self) -> None:
-        """Wait up to `drain_seconds` for running tasks, then deregister.
+        """Wait up to `drain_seconds` for running tasks.
 
         The cluster requeues the tasks that have not finished.
         """
@@ -273,59 +229,11 @@ class TaskWorker:
         except TimeoutError:
             unfinished = session.give_up()
             log.warning("tasks did not finish in time and are requeued: %d", len(unfinished))
-        await self._leave()
 
     @property
     def _is_blocked(self) -> bool:
         """Whether only handlers that cannot be stopped are still running."""
         return self._session.holds_only(self._blocked.lasting)
-
-    async def _leave(self) -> None:
-        """Deregister, and wait up to `LEAVE_TIMEOUT_SECONDS` for the confirmation."""
-        session = self._session
-        self._act()
-        try:
-            async with asyncio.timeout(LEAVE_TIMEOUT_SECONDS):
-                await self._until(lambda: session.has_left)
-        except TimeoutError:
-            log.warning(
-                "deregistration failed: no node confirmed it within %g s; the session will expire",
-                LEAVE_TIMEOUT_SECONDS,
-            )
-        else:
-            log.info("deregistered")
-
-    async def _until(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            self._changed.clear()
-            await self._changed.wait()
-
-    # Events of the connection.
-
-    def on_open(self, url: str) -> None:
-        """A connection to a node was opened."""
-        if self._heartbeats is not None:
-            self._heartbeats.prefer(url)
-        self._session.connected()
-        self._act()
-
-    def on_closed(self) -> None:
-        """The connection was closed. `WorkerConnection` opens another one."""
-        self._session.disconnected()
-
-    def on_pushed(self, pushed: Pushed) -> None:
-        """The node pushed a message."""
-        self._session.pushed(pushed.kind, pushed.content)
-        if self._overdue is None and self._session.leases.waiting:
-            self._return_overdue()
-        self._act()
-
-    def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
-        """A call got its response, or failed."""
-        self._session.answered(ask, status, value)
-        self._act()
-
-    # Calls from `HeartbeatSender`.
 
     def count_blocked_slots(self) -> int:
         """Return how many handlers still run without a lease. If there are too many, restart."""
@@ -337,21 +245,6 @@ class TaskWorker:
             self.stop()
         self._changed.set()
         return len(blocked)
-
-    def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
-        """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
-        if worker_id == self._session.worker_id:
-            self._session.ordered(orders)
-            self._act()
-
-    def on_session_over(self, worker_id: str) -> None:
-        """The response to a heartbeat says that the session has ended."""
-        self._session.ended(worker_id)
-        self._act()
-
-    def on_silence(self, url: str) -> None:
-        """Handle a failed heartbeat to *url*: if connected to that node, switch to another one."""
-        self._link.leave(url, "a heartbeat failed")
 
     # Events of running tasks.
 
@@ -371,60 +264,9 @@ class TaskWorker:
         else:
             self._finish(token, outcome)
 
-    def _finish(self, token: int, outcome: Outcome) -> None:
-        self._session.finished(token, outcome)
-        self._act()
-
-    def _return_overdue(self) -> None:
-        seconds = self._session.return_overdue()
-        self._overdue = self._loop.call_later(seconds, self._return_overdue) if seconds else None
-        self._act()
-
-    def _send_batch(self) -> None:
-        self._is_batch_planned = False
-        self._session.leases.send_batch()
-        self._act()
-
-    def _act(self) -> None:
-        """Carry out the session's actions."""
-        # If a task ends as soon as it starts, this method is called recursively. The inner call
-        # returns at once, and the outer call performs the new actions.
-        if self._is_acting:
-            return
-        session = self._session
-        self._is_acting = True
-        try:
-            while session.calls.actions:
-                for action in session.take_actions():
-                    self._do(action)
-        finally:
-            self._is_acting = False
-        if not self._is_batch_planned and session.leases.is_batch_due:
-            self._is_batch_planned = True
-            # Send the batch in the next iteration of the event loop, so that it includes the
-            # results of other handlers that end in this iteration.
-            self._loop.call_soon(self._send_batch)
-        if session.leases.is_draining or session.refused is not None:
-            self._changed.set()
-
-    def _do(self, action: Action) -> None:
-        match action:
-            case Start():
-                self._start(action.lease)
-            case Ask():
-                self._link.ask(action)
-            case Stop(token):
-                if run := self._runs.get(token):
-                    run.stop(self._session.stop_reason(token))
-            case Joined(worker_id, heartbeat_seconds):
-                self._has_joined = True
-                self._changed.set()
-                log.info("registered as %s with %d slots", worker_id, self._settings.slots)
-                announce(session=worker_id)
-                assert self._heartbeats is not None, "a worker registers only while it runs"
-                self._heartbeats.keep(Beat(worker_id, heartbeat_seconds, self._settings.slots))
-            case MoveOn(why):
-                self._link.leave(self._link.url, why)
+    def _stop(self, token: int) -> None:
+        if run := self._runs.get(token):
+            run.stop(self._session.stop_reason(token))
 
     def _start(self, lease: Mapping[str, Any]) -> None:
         token = lease["lease_token"]

@@ -1,0 +1,220 @@
+"""Carries out a worker's session: its connection, its heartbeats and its calls.
+
+It runs no task. Quorate's own worker and the transport for Celery each add that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.errors import refusal
+from quorate.gateway.wire.frames import Pushed
+from quorate.gateway.wire.ids import new_id
+from quorate.node.local.child_process import announce
+from quorate.node.worker.actions import Action, Ask, Joined, MoveOn, Start, Stop
+from quorate.node.worker.connection import WorkerConnection
+from quorate.node.worker.description import Description
+from quorate.node.worker.heartbeat import Beat, HeartbeatSender
+from quorate.node.worker.outcomes import Outcome
+from quorate.node.worker.session import Session
+
+LEAVE_TIMEOUT_SECONDS = 5.0
+
+log = logging.getLogger("quorate.node.worker.worker")
+
+
+class SessionDriver(ABC):
+    """Passes events to a `Session`, and performs its actions."""
+
+    _loop: asyncio.AbstractEventLoop  # A subclass sets it before it calls `_work`.
+
+    def __init__(
+        self, description: Description, urls: tuple[str, ...], credentials: Credentials
+    ) -> None:
+        self._urls = urls
+        self._credentials = credentials
+        self._slots = description.slots
+        self._session = Session(description, new_id, time.monotonic)
+        self._link = WorkerConnection(
+            urls, name=description.name, listener=self, credentials=credentials
+        )
+        self._is_acting = self._is_batch_planned = self._has_joined = False
+        self._overdue: asyncio.TimerHandle | None = None
+        self._heartbeats: HeartbeatSender | None = None
+        self._changed = asyncio.Event()
+
+    async def joined(self) -> None:
+        """Wait until the worker is registered. If registration is rejected, `run` raises."""
+        await self._until(lambda: self._has_joined)
+
+    @abstractmethod
+    def _start(self, lease: Mapping[str, Any]) -> None:
+        """Run a task, and call `_finish` at its end."""
+
+    @abstractmethod
+    def _stop(self, token: int) -> None:
+        """Ask a task to stop. Its end must still be reported."""
+
+    @abstractmethod
+    async def _drain(self) -> None:
+        """Wait for the running tasks, or give them up."""
+
+    async def _close_runs(self) -> None:  # noqa: B027 - It is optional.
+        """End what still runs after the session."""
+
+    async def _work(self) -> None:
+        """Serve until the session has drained. Raises `RequestRefused` if it cannot register."""
+        async with HeartbeatSender(self._urls, self, self._credentials) as self._heartbeats:
+            self._session.leases.renewed = self._heartbeats.leases
+            linking = asyncio.create_task(self._link.run())
+            serving = asyncio.create_task(self._serve())
+            try:
+                await asyncio.wait((linking, serving), return_when=asyncio.FIRST_COMPLETED)
+                await (serving if serving.done() else linking)
+            except asyncio.CancelledError:
+                serving.cancel()
+                self._session.give_up()
+                await self._leave()
+                raise
+            finally:
+                # Give the waiting tasks back first, so that none of them starts in a slot that a
+                # stopped task frees.
+                self._session.leases.return_waiting()
+                for task in (linking, serving):
+                    task.cancel()
+                await asyncio.gather(linking, serving, return_exceptions=True)
+                await self._close_runs()
+
+    async def _serve(self) -> None:
+        session = self._session
+        await self._until(lambda: session.is_draining or session.refused is not None)
+        if session.refused is not None:
+            raise refusal(*session.refused)
+        await self._drain()
+        await self._leave()
+
+    async def _leave(self) -> None:
+        """Deregister, and wait up to `LEAVE_TIMEOUT_SECONDS` for the confirmation."""
+        session = self._session
+        self._act()
+        try:
+            async with asyncio.timeout(LEAVE_TIMEOUT_SECONDS):
+                await self._until(lambda: session.has_left)
+        except TimeoutError:
+            log.warning(
+                "deregistration failed: no node confirmed it within %g s; the session will expire",
+                LEAVE_TIMEOUT_SECONDS,
+            )
+        else:
+            log.info("deregistered")
+
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            self._changed.clear()
+            await self._changed.wait()
+
+    # Events of the connection.
+
+    def on_open(self, url: str) -> None:
+        """A connection to a node was opened."""
+        if self._heartbeats is not None:
+            self._heartbeats.prefer(url)
+        self._session.connected()
+        self._act()
+
+    def on_closed(self) -> None:
+        """The connection was closed. `WorkerConnection` opens another one."""
+        self._session.disconnected()
+
+    def on_pushed(self, pushed: Pushed) -> None:
+        """The node pushed a message."""
+        self._session.pushed(pushed.kind, pushed.content)
+        if self._overdue is None and self._session.leases.waiting:
+            self._return_overdue()
+        self._act()
+
+    def on_answer(self, ask: Ask, status: int, value: Mapping[str, Any]) -> None:
+        """A call got its response, or failed."""
+        self._session.answered(ask, status, value)
+        self._act()
+
+    # Calls from `HeartbeatSender`.
+
+    def count_blocked_slots(self) -> int:
+        """Return how many handlers still run without a lease."""
+        return len(self._session.blocked)
+
+    def on_orders(self, worker_id: str, orders: Mapping[str, Any]) -> None:
+        """Handle a heartbeat's response, which can cancel tasks, revoke leases or start a drain."""
+        if worker_id == self._session.worker_id:
+            self._session.ordered(orders)
+            self._act()
+
+    def on_session_over(self, worker_id: str) -> None:
+        """The response to a heartbeat says that the session has ended."""
+        self._session.ended(worker_id)
+        self._act()
+
+    def on_silence(self, url: str) -> None:
+        """Handle a failed heartbeat to *url*: if connected to that node, switch to another one."""
+        self._link.leave(url, "a heartbeat failed")
+
+    def _finish(self, token: int, outcome: Outcome) -> None:
+        self._session.finished(token, outcome)
+        self._act()
+
+    def _return_overdue(self) -> None:
+        seconds = self._session.return_overdue()
+        self._overdue = self._loop.call_later(seconds, self._return_overdue) if seconds else None
+        self._act()
+
+    def _send_batch(self) -> None:
+        self._is_batch_planned = False
+        self._session.leases.send_batch()
+        self._act()
+
+    def _act(self) -> None:
+        """Carry out the session's actions."""
+        # If a task ends as soon as it starts, this method is called recursively. The inner call
+        # returns at once, and the outer call performs the new actions.
+        if self._is_acting:
+            return
+        session = self._session
+        self._is_acting = True
+        try:
+            while session.calls.actions:
+                for action in session.take_actions():
+                    self._do(action)
+        finally:
+            self._is_acting = False
+        if not self._is_batch_planned and session.leases.is_batch_due:
+            self._is_batch_planned = True
+            # Send the batch in the next iteration of the event loop, so that it includes the
+            # results of other handlers that end in this iteration.
+            self._loop.call_soon(self._send_batch)
+        if session.leases.is_draining or session.refused is not None:
+            self._changed.set()
+
+    def _do(self, action: Action) -> None:
+        match action:
+            case Start():
+                self._start(action.lease)
+            case Ask():
+                self._link.ask(action)
+            case Stop(token):
+                self._stop(token)
+            case Joined(worker_id, heartbeat_seconds):
+                self._has_joined = True
+                self._changed.set()
+                log.info("registered as %s with %d slots", worker_id, self._slots)
+                announce(session=worker_id)
+                assert self._heartbeats is not None, "a worker registers only while it runs"
+                self._heartbeats.keep(Beat(worker_id, heartbeat_seconds, self._slots))
+            case MoveOn(why):
+                self._link.leave(self._link.url, why)
