@@ -21,7 +21,7 @@ import shutil
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from random import Random
 from uuid import UUID
@@ -60,6 +60,7 @@ class Processes:
         self.peak_mib: Counter[str] = Counter()
         self._disk_bytes_max = 4 * backlog_bytes + (4 << 30)
         self._node_mib = node_mib
+        self.variables: dict[str, str] = {}  # For the environment of the next processes.
 
     def client(self, *names: str) -> Client:
         urls = [f"http://{self.http[name]}" for name in names]
@@ -103,6 +104,7 @@ class Processes:
             log=self.data / f"{name}.log",
             on_line=lambda *_: None,
             on_exit=lambda *_: None,
+            variables=self.variables,
         )
         if self._node_mib:
             limit = self._node_mib * MIB
@@ -128,10 +130,10 @@ class Run:
 
         async def submit(client: Client) -> None:
             for number in numbers:
-                await _submit(client, number)
+                await self._submit(client, number)
 
         async with self._processes.client(*NODES) as client:
-            await _submit(client, next(numbers))
+            await self._submit(client, next(numbers))
             async with self._timed("fill_s"), asyncio.TaskGroup() as group:
                 for _ in range(CALLERS):
                     group.create_task(submit(client))
@@ -153,7 +155,7 @@ class Run:
             longest = 0.0
             while not joining.done():
                 began = time.monotonic()
-                await _submit(client, self._count)
+                await self._submit(client, self._count)
                 self._count += 1
                 longest = max(longest, time.monotonic() - began)
                 await asyncio.sleep(began + 1 / LOAD_PER_SECOND - time.monotonic())
@@ -220,6 +222,9 @@ class Run:
                 await client.heartbeat(worker, [])
             await client.leave(worker)
 
+    async def _submit(self, client: Client, number: int) -> None:
+        await client.submit("large", _data(number), id=_id(number), retention=1)
+
     async def _verify(self, name: str, numbers: Iterable[int]) -> None:
         async with self._processes.client(name) as client:
             for number in numbers:
@@ -247,23 +252,33 @@ async def measure(gigabytes: float, *, node_mib: int | None, idle_seconds: float
     async with scratch_directory() as data:
         processes = Processes(data, backlog_bytes=count * TASK_BYTES, node_mib=node_mib)
         run = Run(processes, count)
-        try:
-            async with asyncio.TaskGroup() as group:
-                watching = group.create_task(processes.watch())
-                for phase in (run.fill, run.restart, run.add_node, run.restore, run.drain):
-                    await phase()
-                await asyncio.sleep(idle_seconds)
-                await run.measure_disks("disk_drained_mib")
-                watching.cancel()
-        finally:
-            await processes.kill(*processes.children)
+
+        async def rest() -> None:
+            await asyncio.sleep(idle_seconds)
+            await run.measure_disks("disk_drained_mib")
+
+        phases = run.fill, run.restart, run.add_node, run.restore, run.drain, rest
+        return await run_phases(processes, run, phases, node_mib)
+
+
+async def run_phases(
+    processes: Processes,
+    run: Run,
+    phases: Iterable[Callable[[], Awaitable[None]]],
+    node_mib: int | None,
+) -> Results:
+    """Run *phases* while the memory is watched, and end all processes."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            watching = group.create_task(processes.watch())
+            for phase in phases:
+                await phase()
+            watching.cancel()
+    finally:
+        await processes.kill(*processes.children)
     peaks = dict(processes.peak_mib)
     peak = Result(value=max(peaks.values()), bar=node_mib, details=peaks)
     return run.results | {"peak_memory_mib": peak}
-
-
-async def _submit(client: Client, number: int) -> None:
-    await client.submit("large", _data(number), id=_id(number), retention=1)
 
 
 def _id(number: int) -> str:
@@ -276,12 +291,12 @@ def _data(number: int) -> str:
 
 def _memory_mib(pid: int) -> int:
     """The peak of a process, or its current use with its snapshot writers if that is more."""
-    now = _kib(pid, "status", "VmRSS")
-    now += sum(_kib(child, "smaps_rollup", "Private_Dirty") for child in children_of(pid))
-    return max(now, _kib(pid, "status", "VmHWM")) // 1024
+    now = kib_of(pid, "status", "VmRSS")
+    now += sum(kib_of(child, "smaps_rollup", "Private_Dirty") for child in children_of(pid))
+    return max(now, kib_of(pid, "status", "VmHWM")) // 1024
 
 
-def _kib(pid: int, file: str, field: str) -> int:
+def kib_of(pid: int, file: str, field: str) -> int:
     found = re.search(rf"^{field}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
     return int(found[1]) if found else 0
 
@@ -296,7 +311,11 @@ def main() -> int:
     parser.add_argument(
         "--idle-seconds", type=float, default=60, help="the pause after the drain (default: 60)"
     )
-    results = uvloop.run(measure(**vars(parser.parse_args())))
+    return printed(uvloop.run(measure(**vars(parser.parse_args()))))
+
+
+def printed(results: Results) -> int:
+    """Print *results* as JSON, and return the exit status."""
     shown = {key: result.report() for key, result in results.items()}
     print(json.dumps(shown))
     return 0 if all(result.get("met", True) for result in shown.values()) else 1

@@ -18,6 +18,7 @@ from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import EVENT_KINDS
 from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
 from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
@@ -524,12 +525,22 @@ def _metrics(service: Service) -> list[Metric]:
         metrics.counter("tasks_submitted", "Tasks submitted in total.", counts.submitted_ever),
         metrics.counter("tasks_completed", "Tasks completed in total.", counts.completed_ever),
         *_key_metrics(service.replica.machine.state.keys),
+        *_archive_metrics(service.replica.machine.state.archive),
     ]
 
 
+def _archive_metrics(archive: Archive) -> Iterator[Metric]:
+    for name, what, tasks, keys in (
+        ("records", "Ended tasks and idempotency keys on disk.", archive.tasks, archive.keys),
+        ("bytes", "Their part of stored_bytes.", archive.task_bytes, archive.key_bytes),
+        ("memory_bytes", "Their part of state_bytes.", archive.task_memory, archive.key_memory),
+    ):
+        yield metrics.gauges(f"archive_{name}", what, "kind", {"tasks": tasks, "keys": keys})
+
+
 def _key_metrics(keys: Keys) -> Iterator[Metric]:
-    yield metrics.gauge("idempotency_keys", "Idempotency keys that are remembered.", len(keys))
-    yield metrics.gauge("idempotency_keys_max", "Maximum number of idempotency keys.", KEYS_MAX)
+    yield metrics.gauge("idempotency_keys", "Idempotency keys in memory.", len(keys))
+    yield metrics.gauge("idempotency_keys_max", "Maximum number of those keys.", KEYS_MAX)
     yield metrics.gauge(
         "idempotency_key_bytes",
         "The part of state_bytes that idempotency keys take.",

@@ -15,10 +15,14 @@ import click
 from quorate.cluster.errors import StorageDamaged
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
+from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE, NO_EXTRAS
+from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import StepOutcome
+from quorate.cluster.state_machine.records.task_filter import ANY_TASK
+from quorate.cluster.state_machine.records.task_index import Look
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
@@ -88,7 +92,7 @@ def resubmit(
     machine = (read_directory(source) if source.is_dir() else read_backup(source)).machine
     tasks = (
         task
-        for task in machine.state.namespace(DEFAULT_NAMESPACE).listing
+        for task in _tasks_of(machine, has_archived=has_finished)
         if task.created.index >= from_index
         and (has_finished or not task.status.is_final)
         and (not queues or task.spec.queue in queues)
@@ -111,6 +115,19 @@ def resubmit(
         return 0
 
     return with_client(url, patience, work)
+
+
+def _tasks_of(machine: StateMachine, *, has_archived: bool) -> Iterator[Task]:
+    """The tasks in the order of their submission."""
+
+    def after(state: State, number: int) -> list[Look]:
+        search = Search(state, DEFAULT_NAMESPACE, ANY_TASK, among=lambda _: has_archived)
+        return list(islice(search.oldest_first(number), EXAMINED_MAX))
+
+    number = 0
+    while looks := machine.state.answer(after, number, {}):
+        yield from (look.task for look in looks if look.task is not None)
+        number = looks[-1].cursor
 
 
 class _Selection:

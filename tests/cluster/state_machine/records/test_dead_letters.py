@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine import paging, queries
+from quorate.cluster.state_machine import queries
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.searches import queries
+from quorate.cluster.state_machine.searches import queries as searches
 from quorate.cluster.state_machine.searches.queries import ListDead
 from quorate.cluster.state_machine.tasks.commands import Cancel, Removed, RemoveDead, Retry
 
@@ -87,7 +87,7 @@ def test_a_cursor_whose_task_is_gone_is_still_good(driver):
 
 
 def test_a_call_looks_at_so_many_and_says_where_to_go_on(driver, monkeypatch):
-    monkeypatch.setattr(queries, "EXAMINED_MAX", 3)
+    monkeypatch.setattr(searches, "EXAMINED_MAX", 3)
     die(driver, *"abc", type="x")
     die(driver, *"de", type="y")
 
@@ -129,4 +129,4 @@ def test_what_has_not_failed_is_not_removed(driver, has_worker):
 
 
 def test_there_is_one_bound_for_what_a_call_looks_at():
-    assert paging.EXAMINED_MAX == queries.EXAMINED_MAX
+    assert searches.EXAMINED_MAX == queries.EXAMINED_MAX
