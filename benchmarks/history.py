@@ -73,7 +73,7 @@ class HistoryRun(Run):
 
     async def read(self) -> None:
         async with self._processes.client(*NODES) as client:
-            ended = (await client.queue("default"))["counts"]
+            ended = (await client.queue("default"))["depth"]
             lost = self._count - ended["completed"] - ended["failed"]
             self._note("tasks_lost", Result(value=lost, bar=0, details={"of": self._count}))
             numbers = self._random.sample(range(self._count), PROBES)

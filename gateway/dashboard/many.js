@@ -52,7 +52,8 @@ export function follow(id, past) {
 		const operation = await get(`operations/${part(id)}`).catch(() => null);
 		if (operation && !operation.finished) return;
 		clearInterval(timer);
-		if (operation) tell(`${counted(operation.done, "task was", "tasks were")} ${past}.`);
+		const rest = operation?.cut_short ? " The cluster is too full for the others." : "";
+		if (operation) tell(`${counted(operation.done, "task was", "tasks were")} ${past}.${rest}`);
 		document.dispatchEvent(new Event("changed"));
 	}, POLL_MS);
 }

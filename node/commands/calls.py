@@ -105,6 +105,9 @@ async def operated(
         operation = await client.operation(operation_id)
     _show_progress(operation, done)
     echo(as_json(operation) if wants_json else f"{number_of_tasks(operation['done'])} {done}")
+    if operation.get("cut_short"):
+        echo("the cluster is full; run this command again when tasks have ended", err=True)
+        return 1
     return 0
 
 

@@ -44,6 +44,8 @@ from quorate.node.logs import configure_logging
 from quorate.node.memory import memory_bytes_default
 from quorate.node.runtime import run
 
+YEAR_SECONDS = 365 * 86_400
+
 
 @click.command()
 @option(
@@ -123,7 +125,7 @@ from quorate.node.runtime import run
 @option(
     "--idempotency-seconds",
     variable="QUORATE_IDEMPOTENCY_SECONDS",
-    type=Number(1, SECONDS_MAX),
+    type=Number(1, YEAR_SECONDS),
     default=REMEMBERED_MS / 1000,
     show_default=True,
     help="Seconds for which an idempotency key is remembered.",
