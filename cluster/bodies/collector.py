@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from quorate.cluster.bodies.live_list import LiveList
-from quorate.cluster.bodies.pack import Pack, References, size_of
+from quorate.cluster.bodies.pack import Pack, References, batches, size_of
 from quorate.cluster.bodies.peers import Run
 from quorate.cluster.bodies.store import BodyStore, Shortfall
 from quorate.cluster.errors import StorageError
@@ -123,7 +123,21 @@ class Collector:
             )
         async with self._store.deleting:
             await self._store.on_thread(self._remove_replaced, lists[-1])
+        await self._write_overtaken(lists[-1])
         return short
+
+    async def _write_overtaken(self, live: LiveList) -> None:
+        """Write the bodies that a manifest in a pack may list, as after a transfer or a repair.
+
+        A snapshot reads no pack, so it would carry these even when they are dead.
+        """
+        waiting = self._store.memory.waiting
+        numbers = [stored.number for stored in waiting] or [0]
+        manifests = live.archived.near(min(numbers), max(numbers))
+        newest = max((each.number for each in manifests if each not in waiting), default=0)
+        overtaken = [stored for stored in waiting if stored.number < newest]
+        for batch in batches(overtaken, self._store.pack_bytes):
+            await self._store.write(stored for stored in batch if stored in waiting)
 
     async def _release_dead(self, lists: Sequence[LiveList]) -> None:
         waiting = list(self._store.memory.waiting)

@@ -73,6 +73,7 @@ class BodyStore:
         self._reader, self._writer = host.open_log_thread(), host.open_log_thread()
         self._is_writing = False
         memory.on_added = self._consider_writing
+        self._consider_writing()  # The snapshot may have carried many.
 
     def close(self) -> None:
         """End the threads. All background tasks must have ended."""
@@ -188,8 +189,11 @@ class BodyStore:
         self._is_writing = False
 
     async def _write_oldest(self) -> None:
-        waiting = self.memory.waiting
-        bodies = {stored: waiting[stored] for stored in next(batches(waiting, self.pack_bytes))}
+        await self.write(next(batches(self.memory.waiting, self.pack_bytes)))
+
+    async def write(self, unwritten: Iterable[Stored]) -> None:
+        """Move these bodies from the memory to a pack. Raises `OSError`."""
+        bodies = {stored: self.memory.waiting[stored] for stored in unwritten}
         thread = self._log_thread if self.memory.waiting_bytes > BEHIND_BYTES else self._writer
         await self._loop.run_in_executor(thread, self.packs.write_new, bodies)
         # Until now, a snapshot had to carry them.
