@@ -23,6 +23,7 @@ from quorate.cluster.state_machine.records.archive import (
     TaskClass,
 )
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX
+from quorate.cluster.state_machine.records.steps import children_of
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter, steps_of
@@ -155,6 +156,8 @@ def _stage(state: State, task: Task) -> bool:
     own, size = steps_of(task), sizes.task_bytes(task)
     if task.has_key or (own is not None and own.open) or size > TASK_BYTES_MAX:
         return False
+    if own is not None and task.spec.is_child and _has_unfinished_descendant(state, task):
+        return False
     archive = state.archive
     section = DEAD
     if not is_dead_letter(task):  # Each section's retentions are four times those of the last.
@@ -169,6 +172,22 @@ def _stage(state: State, task: Task) -> bool:
     if is_full:
         _seal(state, section)
     return is_full
+
+
+def _has_unfinished_descendant(state: State, task: Task) -> bool:
+    """A forced cancellation reaches such a task only through ancestors that are in memory."""
+    parents = [task]
+    while parents:
+        parent = parents.pop()
+        own = steps_of(parent)
+        ids = [] if own is None else [*own.former_children, *children_of(own.by_name.values())]
+        for task_id in ids:
+            child = state.task(DEFAULT_NAMESPACE, task_id)
+            if child is not None and child.number > parent.number:
+                if not child.status.is_final:
+                    return True
+                parents.append(child)
+    return False
 
 
 def _fullest(state: State) -> int | None:

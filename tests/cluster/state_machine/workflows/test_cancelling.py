@@ -3,7 +3,9 @@
 import pytest
 
 from quorate.cluster.state_machine import timers
+from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
@@ -180,6 +182,22 @@ def test_force_reaches_the_descendants_of_an_ended_child(driver):
     driver.do(Cancel("a", force=True))
 
     assert driver.statuses(*"abc") == ["cancelled", "completed", "cancelled"]
+
+
+def test_a_child_stays_in_memory_if_force_must_pass_through_it(driver):
+    driver.do(SetArchive(ArchiveSettings(block_rows=1, after_ms=100)))
+    driver.block("a", new("b"))
+    driver.block("b", new("c"))
+    driver.start("c")
+    driver.add("c", new("d"))
+    driver.block("d", sleep("s"))
+    driver.complete("c")
+    driver.succeed("b")
+    driver.after(200)
+
+    driver.do(Cancel("a", force=True))
+
+    assert driver.status("d") == "cancelled"
 
 
 def test_force_reaches_a_child_whose_step_was_discarded(driver):
