@@ -106,7 +106,7 @@ class Replica:
         )
         self._maintenance = self._open_maintenance()
         self.bodies = self._snapshots.bodies
-        self.reads = BodyReads(machine, self.bodies.load)
+        self.reads = BodyReads(machine, self.bodies.load, lambda: self.bodies.lost)
         self._planners = self._open_planners()
         self._proposals = self._open_proposals(host)
         self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings.disk_bytes_max)

@@ -7,6 +7,7 @@ comes from one state: the current one. A loaded body cannot be outdated, because
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Collection
 from typing import Protocol, TypeVar
 
 from quorate.cluster.errors import BodyUnavailable
@@ -33,9 +34,12 @@ class Load(Protocol):
 class BodyReads:
     """The state machine's answers, with the bodies of one node."""
 
-    def __init__(self, machine: StateMachine, load: Load) -> None:
+    def __init__(
+        self, machine: StateMachine, load: Load, lost: Callable[[], Collection[Stored]]
+    ) -> None:
         self._machine = machine
         self._load = load
+        self.lost = lost  # The bodies that no member has.
 
     async def answer(self, query: Query[A], timeout_seconds: float) -> A:
         """Answer *query*. This waits only for bodies, and never after the answer.
@@ -47,21 +51,26 @@ class BodyReads:
         try:
             return self._machine.answer(query)
         except BodiesMissing as error:
-            missing, found = error.bodies, error.found
-        lost: dict[Stored, bytes] = {}
+            needs = error
+        unread: set[Stored] = set()
+        skipped: dict[Stored, bytes] = {}
         for _ in range(LOADS_MAX):
-            loaded = await self._load(missing, timeout_seconds=timeout_seconds)
-            lost |= {each: b"" for each in missing if each not in loaded}
-            skipped = lost if query.skips_lost_bodies else {}
+            loaded = await self._load(needs.bodies, timeout_seconds=timeout_seconds)
+            failed = [each for each in needs.bodies if each not in loaded]
+            unread.update(failed)
+            if query.skips_lost_bodies:
+                # Without a block or a page, hundreds of tasks would seem not to exist.
+                awaited = {each for each in needs.of_archive if each not in self.lost()}
+                skipped |= {each: b"" for each in failed if each not in awaited}
             try:
-                answer = self._machine.answer(query, {**skipped, **found, **loaded})
+                answer = self._machine.answer(query, {**skipped, **needs.found, **loaded})
             except BodiesMissing as error:
-                missing, found = error.bodies, error.found
+                needs = error
             else:
                 if skipped:
                     logger.warning("a list or search skips %d unreadable bodies", len(skipped))
                 return answer
-            if needed := tuple([each for each in missing if each in lost]):
+            if needed := tuple([each for each in needs.bodies if each in unread]):
                 raise BodyUnavailable(
                     f"body {needed[0].number} ({needed[0].size:,} bytes) could not be read from "
                     f"this node's disk, or from another node within {timeout_seconds:g} s",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Container
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.cluster.errors import BodyUnavailable
@@ -82,12 +81,15 @@ class ReadingPlanner:
             step.cancel()
 
     async def _step(self, work: ReadingWork) -> None:
-        with suppress(BodyUnavailable):  # The tasks kept changing. `look` starts the step again.
+        try:
             command = await self._reads.answer(work.query(), PROPOSE_TIMEOUT_SECONDS)
-            if command is not None:
-                self._sequencer.decide(work.duty, command)
-            elif work.is_due(self._machine.state):
-                await asyncio.sleep(PAUSE_SECONDS)
+        except BodyUnavailable as error:  # `look` starts the step again.
+            await asyncio.sleep(PAUSE_SECONDS if error.bodies else 0)
+            return
+        if command is not None:
+            self._sequencer.decide(work.duty, command)
+        elif work.is_due(self._machine.state):
+            await asyncio.sleep(PAUSE_SECONDS)
 
     def _ended(self, step: asyncio.Task[None]) -> None:
         self._steps = {duty: each for duty, each in self._steps.items() if each is not step}

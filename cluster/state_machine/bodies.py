@@ -41,10 +41,16 @@ class Bodies:
 class BodiesMissing(Exception):
     """A query needs bodies that are not in memory. Load them, and ask again."""
 
-    def __init__(self, bodies: tuple[Stored, ...], found: Mapping[Stored, bytes]) -> None:
+    def __init__(
+        self,
+        bodies: tuple[Stored, ...],
+        found: Mapping[Stored, bytes],
+        of_archive: tuple[Stored, ...],
+    ) -> None:
         super().__init__(bodies)
         self.bodies = bodies
         self.found = found  # The others that it needs. They may leave the memory meanwhile.
+        self.of_archive = of_archive  # The blocks and pages among both.
 
 
 class Reader:
@@ -52,6 +58,7 @@ class Reader:
 
     def __init__(self, bodies: Bodies, loaded: Mapping[Stored, bytes]) -> None:
         self.size = 0  # Of the missing bodies too, so it does not depend on what is in memory.
+        self.of_archive: list[Stored] = []
         self._missing: list[Stored] = []
         self._bodies = bodies
         self._loaded = loaded
@@ -74,7 +81,7 @@ class Reader:
         """Raise `BodiesMissing` if a body was missing."""
         if self._missing:
             found = {stored: content for stored, content in self._contents.items() if content}
-            raise BodiesMissing(tuple(self._missing), found)
+            raise BodiesMissing(tuple(self._missing), found, tuple(self.of_archive))
 
     def _find(self, stored: Stored) -> bytes:
         self.size += stored.size

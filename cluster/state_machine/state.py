@@ -194,6 +194,7 @@ class State:
         size = reader.size
         content = reader.read(stored)
         reader.size = size
+        reader.of_archive.append(stored)
         return content
 
     def _open_reader(self) -> Reader:

@@ -5,6 +5,8 @@ from dataclasses import fields
 
 import pytest
 
+from quorate.cluster.errors import BodyUnavailable
+from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine.archive import rows, search
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
@@ -214,6 +216,21 @@ def test_an_unreadable_block_goes_only_once_no_member_has_it(driver, command):
     assert planned(driver.machine) == [None]
     driver.entry(*planned(driver.machine, lost={block.body}))
     assert driver.archive.tasks == 0
+
+
+async def test_a_search_skips_an_unreadable_block_only_once_no_member_has_it(driver):
+    async def load_nothing(_bodies, **_options):
+        return {}
+
+    end(driver, "a", "b")
+    driver.machine.state.bodies, lost = Bodies(), set()
+    reads = BodyReads(driver.machine, load_nothing, lambda: lost)
+
+    with pytest.raises(BodyUnavailable) as raised:
+        await reads.answer(ListTasks(), 1)
+    lost.update(raised.value.bodies)
+
+    assert (await reads.answer(ListTasks(), 1)).tasks == ()
 
 
 def test_a_short_memory_archives_tasks_before_it_evicts_the_oldest(driver):
