@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import Any
 
 from quorate.chaos.checkers.accounting import FINAL
@@ -205,10 +206,19 @@ def _forgotten_waits(evidence: Evidence) -> Iterator[_Complaint]:
                 continue
             earlier = [each for each in of_task[step.task_id] if each.index <= listed.log_index]
             for last in earlier[-1:]:
+                if _is_retried_after(of_task[listed.task_id], last.index, listed.log_index):
+                    continue  # The leader may have to find the dependency in the archive.
                 since = bisect_right(indexes, listed.log_index) - bisect_right(indexes, last.index)
                 if (last.status in FINAL or last.kind == "removed") and since > FOLLOW_UP_ENTRIES:
                     why = f"step {step.name} of {listed.task_id} is open, but its task has ended"
                     yield why, last, listed
+
+
+def _is_retried_after(events: Sequence[Event], first: int, last: int) -> bool:
+    return any(
+        before.status in FINAL and event.kind == "blocked" and first <= event.index <= last
+        for before, event in pairwise(events)
+    )
 
 
 def _waits_for_nothing(listed: StepList) -> bool:

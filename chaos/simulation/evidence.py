@@ -68,7 +68,7 @@ def evidence_of(
     machine = max(machines, key=lambda each: each.applied_index, default=None)
     rows = [row for number, each in enumerate(attempts) for row in _rows(number, each)]
     rows += _bulk_retries(attempts, events)
-    bodies = cluster.bodies.contents() if changes else {}
+    bodies = cluster.bodies.contents() if changes or cluster.plan.block_rows else {}
     return Evidence(
         rows=rows,
         events=events,
@@ -76,7 +76,7 @@ def evidence_of(
         sights=observer.sights,
         faults=observer.faults,
         begun_anew=observer.begun_anew,
-        final={} if machine is None else _final(machine, rows, _purged(attempts, events)),
+        final={} if machine is None else _final(machine, bodies, rows, _purged(attempts, events)),
         workflows=_workflows(machine or StateMachine(), bodies, history, changes),
         is_drained=False,
         healed=cluster.plan.seconds,
@@ -173,14 +173,17 @@ def _purged(attempts: Sequence[Attempt], events: Sequence[Event]) -> set[str | N
 
 
 def _final(
-    machine: StateMachine, rows: Sequence[Row], purged: set[str | None]
+    machine: StateMachine,
+    bodies: Mapping[Stored, bytes],
+    rows: Sequence[Row],
+    purged: set[str | None],
 ) -> Mapping[str, str | None]:
     """Return the status of each submitted task.
 
     The status is None if the task does not exist. Tasks that were purged are left out.
     """
     views = {
-        row.args["id"]: machine.answer(GetStatus(row.args["id"]))
+        row.args["id"]: machine.answer(GetStatus(row.args["id"]), bodies)
         for row in rows
         if row.f == "submit"
     }

@@ -48,6 +48,7 @@ class Attempt:
     index: int = 0
     term: int = 0
     lacks_bodies: bool = False  # Whether the node said that it could not read a body.
+    may_skip_tasks: bool = False  # Whether a part of the archive may have counted as lost.
 
 
 @dataclass(slots=True)

@@ -24,9 +24,12 @@ from quorate.chaos.simulation.workload_profiles import (
     DRAWN,
     LARGE_BODIES,
     PROFILES,
+    SMALL_BLOCKS,
     WorkloadProfile,
 )
 from quorate.cluster.settings import BODY_CACHE_BYTES, ERASE_SECONDS, PACK_BYTES
+from quorate.cluster.state_machine.packing import RANGE_BITS
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
 
 SECONDS = (8.0, 20.0)  # The range for the length of the phase in which faults are injected.
 PROFILED = 0.2  # The share of seeds that use a workload profile.
@@ -41,6 +44,7 @@ ALL_FEATURES_FROM = 10_000
 WITH_WORKFLOWS = 0.4  # That share of the ordinary plans.
 WITH_BODIES = 0.3  # The share of their ordinary plans that have large bodies and small packs.
 WITH_STORE = 0.2  # The share of their ordinary plans that have users of the store.
+WITH_ARCHIVE = (0.2, 0.6)  # The shares with small blocks, without and with large bodies.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -94,6 +98,22 @@ class Plan:
     pack_bytes: int = PACK_BYTES
     body_cache_bytes: int = BODY_CACHE_BYTES
     erase_seconds: float = ERASE_SECONDS
+    # If this is not 0, ended tasks and keys soon move to the archive, and a client revisits them.
+    block_rows: int = 0
+    page_postings: int = 4
+    range_bits: int = RANGE_BITS
+    key_seconds: float = 86_400.0
+
+    @property
+    def archive(self) -> ArchiveSettings:
+        """The nodes' settings for the archive."""
+        return ArchiveSettings(
+            self.block_rows,
+            after_ms=300,
+            rewrite_ms=2_000,
+            buckets=2,
+            page_postings=self.page_postings,
+        )
 
     def as_json(self) -> dict[str, Any]:
         """The plan as JSON-compatible values, for saving to a file."""
@@ -165,6 +185,9 @@ def _ordinary(plan: Plan) -> Plan:
     if plan.seed >= ALL_FEATURES_FROM and sizes.random() < WITH_BODIES:
         plan = _shaped(plan, LARGE_BODIES, sizes)
         fault_generators += [packs.crash, packs.fail_writes if left_out is LOSSES else packs.damage]
+    blocks = dice(plan.seed, "archive")
+    if plan.seed >= ALL_FEATURES_FROM and blocks.random() < WITH_ARCHIVE[plan.body_bytes > 0]:
+        plan = _shaped(plan, SMALL_BLOCKS, blocks)
     faults = schedule(plan, fault_generators, pace, roll)
     return replace(plan, schedulers=schedulers, limiters=limiters, faults=faults)
 

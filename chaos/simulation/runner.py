@@ -13,7 +13,7 @@ import gc
 import logging
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property, partial
@@ -25,6 +25,7 @@ from quorate.chaos.simulation.bugs.catalogue import plant
 from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.deployer import Deployer
+from quorate.chaos.simulation.clients.historian import Historian
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
@@ -40,16 +41,18 @@ from quorate.chaos.simulation.history import History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import World, dice
 from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS, SimulatedNode
-from quorate.chaos.simulation.invariants.bodies import BACKED_UP, judge_reads
+from quorate.chaos.simulation.invariants.bodies import BACKED_UP, REWRITTEN, judge_reads
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_orders
 from quorate.chaos.simulation.invariants.raft import LOOK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.invariants.store import judge_store
 from quorate.chaos.simulation.invariants.workflows import Change, changes_of, judge_workflows
 from quorate.chaos.simulation.plan import Plan
-from quorate.cluster.bodies import store
+from quorate.cluster import codec
+from quorate.cluster.bodies import manifests, store
 from quorate.cluster.raft import log_replication
 from quorate.cluster.settings import PACK_BYTES
+from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 
@@ -127,12 +130,17 @@ class Simulation:
 
     def run(self) -> Report:
         """Run all phases and return the report."""
+        with _tuned(self.plan):
+            return self._run()
+
+    def _run(self) -> Report:
         try:
-            with _tuned(self.plan), self.cluster.crashes.watching():
+            with self.cluster.crashes.watching():
                 self._break()
                 self._heal()
                 self._converge()
                 if self.plan.body_bytes:
+                    self._settle_archive()
                     self._settle_bodies()
                     self._back_up()
                     self._converge()
@@ -181,7 +189,7 @@ class Simulation:
         intact = [node.name for node in self.cluster.nodes if not node.host.disk.originals]
         return [
             *judge_orders(changes, orders),
-            *judge_reads(attempts, intact=intact),
+            *judge_reads(attempts, intact=set(intact) - self.cluster.bodies.deprived),
             *judge_workflows(self._changes),
             *(judge_store(self.judge.ledger, attempts) if self.plan.store_users else ()),
             *judge_history(self.judge.ledger, attempts, seconds=self.world.now),
@@ -264,6 +272,16 @@ class Simulation:
             }
             self.judge.broken("all nodes converge", f"applied {states}")
 
+    def _settle_archive(self) -> None:
+        """Wait until the leader has replaced the blocks that are outdated now."""
+        bodies, deadline = self.cluster.bodies, self.world.now + LIVENESS_SECONDS
+        outdated = bodies.outdated_blocks()
+        while outdated and not self.world.is_halted:
+            if self.world.now >= deadline:
+                self.judge.broken(REWRITTEN, f"{len(outdated)} blocks still have some")
+            self._run_until(self.world.now + 1.0)
+            outdated &= bodies.outdated_blocks()
+
     def _settle_bodies(self) -> None:
         """Wait until the idle nodes have repaired their bodies, and erased the dead ones."""
         bodies = self.cluster.bodies
@@ -307,6 +325,7 @@ class Simulation:
             (Uploader, plan.uploaders),
             (LargeWorker, plan.uploaders),
             (StoreUser, plan.store_users),
+            (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
         )
         for kind, count in kinds:
@@ -326,7 +345,9 @@ class Simulation:
             client.on_broken = self.judge.broken
         if kind is Archivist:
             client.on_backup = self.cluster.bodies.backed_up
-        if kind is Submitter:
+        if kind is Historian:
+            client.ledger = self.judge.ledger
+        if issubclass(kind, Submitter):
             client.burst, client.payload_bytes = plan.burst, plan.payload_bytes
             client.deadly = plan.deadly
             client.late_killers = plan.late_killers
@@ -408,11 +429,14 @@ def simulate(plan: Plan, *, bug: str | None = None) -> Report:
 @contextmanager
 def _tuned(plan: Plan) -> Iterator[None]:
     """Temporarily set the product's limits that are no settings, so that they fit *plan*."""
-    usual = log_replication.BATCH_ENTRIES, store.BEHIND_BYTES, store.UNWRITTEN_BYTES_MAX
-    log_replication.BATCH_ENTRIES = plan.batch_entries
-    store.BEHIND_BYTES = store.BEHIND_BYTES * plan.pack_bytes // PACK_BYTES
-    store.UNWRITTEN_BYTES_MAX = store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES
-    try:
+    limits = (
+        (log_replication, "BATCH_ENTRIES", plan.batch_entries),
+        (store, "BEHIND_BYTES", store.BEHIND_BYTES * plan.pack_bytes // PACK_BYTES),
+        (store, "UNWRITTEN_BYTES_MAX", store.UNWRITTEN_BYTES_MAX * plan.pack_bytes // PACK_BYTES),
+        *((module, "RANGE_BITS", plan.range_bits) for module in (packing, manifests, codec)),
+    )
+    with ExitStack() as stack:
+        for module, name, value in limits:
+            stack.callback(setattr, module, name, getattr(module, name))
+            setattr(module, name, value)
         yield
-    finally:
-        log_replication.BATCH_ENTRIES, store.BEHIND_BYTES, store.UNWRITTEN_BYTES_MAX = usual

@@ -36,6 +36,13 @@ LARGE_BODIES: Mapping[str, tuple[Any, ...]] = {
     "erase_seconds": (6.0, 12.0),
     "snapshot_bytes": (20_000, 100_000),
 }
+# The fields of a plan in which the archive has many blocks, pages and ranges.
+SMALL_BLOCKS: Mapping[str, tuple[Any, ...]] = {
+    "block_rows": (2, 4, 8),
+    "page_postings": (2, 4, 8),
+    "range_bits": (3, 5, 12),
+    "key_seconds": (4.0, 86_400.0),
+}
 
 PROFILES: dict[str, WorkloadProfile] = {
     "late-words": WorkloadProfile(
@@ -656,6 +663,26 @@ PROFILES["full-store"] = PROFILES["store"]._replace(
         "body_cache_bytes": (0, 50_000),
         "erase_seconds": (6.0,),
         "snapshot_bytes": (400_000,),
+    },
+)
+PROFILES["archive"] = PROFILES["bodies"]._replace(
+    why="old tasks are read, repeated, retried and deleted while packs are damaged and nodes fail",
+    shape={**PROFILES["bodies"].shape, **SMALL_BLOCKS, "uploaders": (0, 0, 1)},
+)
+PROFILES["restored-archive"] = PROFILES["restored-bodies"]._replace(
+    why="disks with archived tasks are restored from older copies, damaged or replaced",
+    shape={**PROFILES["restored-bodies"].shape, **SMALL_BLOCKS},
+)
+PROFILES["full-archive"] = PROFILES["small-quotas"]._replace(
+    why="archived tasks are evicted under a disk quota that changes",
+    shape={
+        **PROFILES["small-quotas"].shape,
+        **SMALL_BLOCKS,
+        "submitters": (1,),
+        "store_users": (0, 0, 1),
+        "stewards": (0,),
+        "payload_bytes": (8_000,),
+        "body_bytes": (8_000,),
     },
 )
 DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

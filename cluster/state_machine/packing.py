@@ -20,7 +20,7 @@ REFERENCE: Final = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and 
 STORED_TYPE: Final = 1
 JOINED_TYPE: Final = 2
 MANIFEST_TYPE: Final = 3
-RANGE_BITS: Final = 12  # A *range* has 4,096 consecutive numbers of bodies.
+RANGE_BITS = 12  # A *range* has 4,096 consecutive numbers of bodies. The simulation lowers this.
 
 
 class Manifest:

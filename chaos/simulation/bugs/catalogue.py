@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
 from quorate.chaos.simulation.bugs import (
+    archive,
     bodies,
     disk_quota,
     flow_control,
@@ -27,6 +28,7 @@ from quorate.chaos.simulation.bugs import (
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 
 SOURCES = (  # Importing these modules fills the catalogue.
+    archive,
     bodies,
     disk_quota,
     flow_control,

@@ -103,7 +103,12 @@ class Client(Caller):
         command = make(tag)
         node = node or self.pick()
         attempt = self._begin(node, RequestKind.WRITE, command, tag)
-        return await self._carry_out(attempt, node, lambda replica: replica.propose(command))
+        proposed = self.as_proposed(command)
+        return await self._carry_out(attempt, node, lambda replica: replica.propose(proposed))
+
+    def as_proposed(self, command: Command[Any]) -> Command[Any]:
+        """The form in which *command* is sent. It must have the same effect."""
+        return command
 
     async def write_until_known(
         self, make: Callable[[str], Command[Any]], *, node: SimulatedNode | None = None
@@ -130,7 +135,12 @@ class Client(Caller):
         consistency = Consistency.LINEARIZABLE if kind is RequestKind.READ else Consistency.STALE
 
         async def operation(replica: Replica) -> Any:
-            return await replica.read(query, consistency=consistency, min_index=min_index)
+            answer = await replica.read(query, consistency=consistency, min_index=min_index)
+            blocks = replica.machine.state.archive.blocks
+            attempt.may_skip_tasks = query.skips_lost_bodies and bool(
+                blocks and replica.reads.lost()
+            )
+            return answer
 
         return await self._carry_out(attempt, node, operation)
 

@@ -82,6 +82,8 @@ class Cluster:
             body_cache_bytes=plan.body_cache_bytes,
             erase_seconds=plan.erase_seconds,
         )
+        if plan.block_rows:
+            node.configure(archive=plan.archive, idempotency_seconds=plan.key_seconds)
         if plan.body_bytes:
             node.host.disk.on_change = lambda: self.bodies.disk_changed(node)
         return node

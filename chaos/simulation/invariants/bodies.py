@@ -24,10 +24,14 @@ from quorate.cluster.bodies import store
 from quorate.cluster.errors import StorageDamaged, StorageError
 from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
 from quorate.cluster.state_machine import packing
+from quorate.cluster.state_machine.archive import rows
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.payloads import Stored
+from quorate.cluster.state_machine.records.archive import KEYS
+from quorate.cluster.state_machine.records.archive_index import POSTING_BYTES
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
 from quorate.cluster.state_machine.workflows.commands import Restart
@@ -37,6 +41,7 @@ DURABLE = "a disk holds the bodies of its snapshot"
 REPAIRED = "damaged bodies are repaired"
 BACKED_UP = "a backup holds all bodies"
 ERASED = "dead bodies leave the disks"
+REWRITTEN = "expired and deleted tasks leave the archive"
 NOT_READ = "applying an entry reads no body"
 BOUNDED = "the bodies in memory are limited"
 
@@ -74,6 +79,9 @@ class BodyPromises:
         self._entries = 0  # How many of the judge's entries it has applied.
         self._holdings: dict[str, _Holdings] = {}
         self._disks: dict[str, Disk] = {}
+        self.deprived: set[str] = set()  # The nodes that have lacked a body because of a fault.
+        self._blocks: dict[Stored, list[Stored]] = {}  # Each block ever, and its rows' bodies.
+        self._manifests: dict[Stored, list[Stored]] = {}  # The same, by the block's manifest.
         # Since when each process has had too many unwritten bodies, and no hope to write them.
         self._overfull_since: dict[tuple[str, int], float] = {}
 
@@ -97,8 +105,9 @@ class BodyPromises:
         """
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
-            damaged = (each for disk in self._disks.values() for each in disk.originals)
-            if not any(self._bodies.contents[stored] in each for each in damaged):
+            self.deprived.add(node.name)
+            manifests = (each for each, listed in self._manifests.items() if stored in listed)
+            if not (self._was_damaged(stored) or any(map(self._was_damaged, manifests))):
                 self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
                 return
 
@@ -116,9 +125,12 @@ class BodyPromises:
             with suppress(StorageDamaged):
                 for stored, content in body_frames.unpack_bodies(frame):
                     bodies.add(stored, content)
-        lacking = [s for s in _references(frames) if bodies.get(s) != self._bodies.contents[s]]
+        needed = self._with_archived(_references(frames))
+        lacking = [s for s in needed if bodies.get(s) != self._bodies.contents[s]]
         if lacking or not reader.is_whole:
             self._judge.broken(BACKED_UP, f"that of {node.name} lacks {lacking[:1] or 'its end'}")
+        elif owed := sum(map(body_frames.owed_bodies, frames)):
+            self._judge.broken(BACKED_UP, f"that of {node.name} claims to lack {owed} bodies")
 
     def contents(self) -> Mapping[Stored, bytes]:
         """All bodies so far, dead or live."""
@@ -128,9 +140,25 @@ class BodyPromises:
     def dead(self) -> list[Stored]:
         """The bodies to which the newest state does not refer, unless a live one contains them."""
         contents = self.contents()
-        live = set(_references(codec.dump_state_machine(self._machine)))
-        kept = b"".join([contents[stored] for stored in live])
-        return [each for each in contents if each not in live and contents[each] not in kept]
+        sections = list(filter(body_frames.is_section, codec.dump_state_machine(self._machine)))
+        live = set(self._with_archived(_references(sections)))
+        kept = b"".join([*sections, *(contents[stored] for stored in live)])
+        # Manifests and pages of the index have no data of tasks, and their bytes occur elsewhere.
+        page_bytes = self._plan.page_postings * POSTING_BYTES
+        dead = (each for each in contents if each not in live and each not in self._manifests)
+        return [each for each in dead if each.size > page_bytes and contents[each] not in kept]
+
+    def outdated_blocks(self) -> set[Stored]:
+        """The blocks of the newest state that still have the row of a removed or expired task."""
+        self._catch_up()
+        state = self._machine.state
+        return {
+            block.body
+            for block in state.archive.blocks.values()
+            if block.section != KEYS
+            for at, row in enumerate(self._rows(block.body))
+            if row and (not block.has(at) or _has_expired(rows.unpack(row), state.now.wall_ms))
+        }
 
     def unsettled(self, node: SimulatedNode, dead: Sequence[Stored]) -> Iterator[Finding]:
         """What *node* has yet to write, to repair, and to erase of the bodies *dead*."""
@@ -143,6 +171,25 @@ class BodyPromises:
             for name, file in node.host.disk.files.items():
                 if self._bodies.contents[stored] in file.content:
                     yield ERASED, f"{name} of {node.name} still has {stored}"
+
+    def _was_damaged(self, stored: Stored) -> bool:
+        content = self._bodies.contents[stored]
+        return any(content in each for disk in self._disks.values() for each in disk.originals)
+
+    def _rows(self, block: Stored) -> list[bytes]:
+        return list(msgpack.unpackb(self._bodies.contents[block])[0])
+
+    def _with_archived(self, bodies: list[Stored]) -> list[Stored]:
+        """Add the bodies to which the blocks among *bodies* refer, whatever their manifests say."""
+        return bodies + [each for stored in bodies for each in self._blocks.get(stored, ())]
+
+    def _note_blocks(self) -> None:
+        for block in self._machine.state.archive.blocks.values():
+            if block.body not in self._blocks:
+                self._judge.happened["blocks written"] += 1
+                self._blocks[block.body] = _references(filter(None, self._rows(block.body)))
+                if block.manifest is not None:
+                    self._manifests[block.manifest.body] = self._blocks[block.body]
 
     def _in_memory(self, node: SimulatedNode) -> tuple[int, int]:
         """The bytes of the node's unwritten bodies, and of the others that it has in memory."""
@@ -159,7 +206,8 @@ class BodyPromises:
         self._catch_up()
         snapshot, held = disk.files[newest], self._holdings.get(host, _Holdings(None, {}))
         if held.snapshot is not snapshot:
-            held = _Holdings(snapshot, {each: held.files.get(each) for each in _listed(snapshot)})
+            listed = self._with_archived(_listed(snapshot))
+            held = _Holdings(snapshot, {each: held.files.get(each) for each in listed})
             self._holdings[host] = held
         packs = [file for name, file in reversed(disk.files.items()) if name.endswith(PACK)]
         files = dict.fromkeys([snapshot, *packs])
@@ -177,6 +225,7 @@ class BodyPromises:
             if applied.command is not None:
                 self._bodies.was_read = False
                 apply_entry(self._machine, index, applied)
+                self._note_blocks()
                 if self._bodies.was_read:
                     self._judge.broken(NOT_READ, f"entry {index} has read one")
 
@@ -216,6 +265,12 @@ def judge_reads(attempts: Sequence[Attempt], *, intact: Container[str]) -> Itera
                 return
 
 
+def _has_expired(task: Task, now_ms: int) -> bool:
+    if task.run is None or (task.status == "failed" and not task.spec.is_child):
+        return False
+    return (task.run.finished_at_ms or 0) + task.spec.policy.retention_ms <= now_ms
+
+
 def _listed(snapshot: File) -> list[Stored]:
     try:
         return _references(list(FrameReader().feed(bytes(snapshot.content)))[1:])
@@ -234,6 +289,6 @@ def _references(frames: Iterable[bytes]) -> list[Stored]:
             msgpack.unpackb(raw, ext_hook=note)
 
     for frame in frames:
-        if not (body_frames.is_bodies(frame) or body_frames.is_live_list(frame)):
+        if body_frames.is_section(frame):
             msgpack.unpackb(frame, ext_hook=note)
     return found

@@ -10,6 +10,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from quorate.cluster.state_machine import payloads
+from quorate.cluster.state_machine.archive.rows import task_class
+from quorate.cluster.state_machine.archiving.removals import RemoveArchived
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.events import Event
@@ -18,6 +20,7 @@ from quorate.cluster.state_machine.memory.disk_quota import EVICTED
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records import disk_use
+from quorate.cluster.state_machine.records.sizes import task_bytes
 from quorate.cluster.state_machine.records.store import Store
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.records.uploads import Uploads
@@ -40,6 +43,7 @@ _RECORD_BYTES_MAX = 10_000  # More than a simulated task needs beside its data.
 class _Seen(NamedTuple):
     queue: str
     size: int  # Of its stored bodies.
+    memory: int
     has_ended: bool
     is_dead: bool
     streams: tuple[tuple[int, int], ...]  # The lease token and the size of its output and logs.
@@ -64,7 +68,11 @@ class _Scan:
             self.used += size
             self.other_history += size if item.is_evictable else 0
         history = self.other_history + sum(each.size for each in self.ended.values())
-        self.unended = self.used - history
+        self.unended = self.used - history + state.archive.key_bytes
+        self.used += state.archive.task_bytes + state.archive.key_bytes
+        self.has_only_dead = all(each.is_dead for each in self.ended.values()) and all(
+            each.is_dead for each in state.archive.classes
+        )
 
 
 class DiskPromises:
@@ -75,6 +83,8 @@ class DiskPromises:
         self._quotas: dict[str, int | None] = {}
         self._room = 0
         self._scan: _Scan | None = None
+        # The states without room since the leader last evicted. It decides in one of them.
+        self._short: list[_Scan] = []
 
     def after(
         self, answered: Sequence[tuple[Command[Any], Any]], events: Sequence[Event]
@@ -89,12 +99,16 @@ class DiskPromises:
         state = self._machine.state
         self._room = disk_use.room_of(min(filter(None, self._quotas.values()), default=0))
         after = self._scan = _Scan(state) if self._room else None
+        yield from self._archive_evictions(answered)
+        if after is not None and after.used > self._room // 8 * 7:
+            self._short.append(after)
         if before is None or after is None:
             return
         if state.disk.room != self._room:
             yield "the smallest disk quota applies", f"{state.disk.room} from {self._quotas}"
         due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
+        is_idle &= not state.archive.tasks  # `Judge.unsettled` waits for the leader to evict.
         if after.ended and after.used > self._room // 8 * 7 and is_idle:
             yield "history makes room on the disk", f"{after.used} of {self._room} are used"
         # In other entries, the scans do not show what the rules have seen.
@@ -102,6 +116,17 @@ class DiskPromises:
             yield from _evictions(before, after, events)
             if len(answered) == 1:
                 yield from _admission(before, after, room, *answered[0])
+
+    def _archive_evictions(self, answered: Sequence[tuple[Command[Any], Any]]) -> Iterator[Finding]:
+        for command, reply in answered:
+            if not (isinstance(command, RemoveArchived) and command.why and reply.is_news):
+                continue
+            short, self._short = self._short, []
+            gone = [task_class(*of[0]) for each in command.changes for of in each.removed or ()]
+            if not short:
+                yield "archived tasks are evicted only from a full disk", f"{gone}"
+            elif any(of.is_dead for of in gone) and not any(scan.has_only_dead for scan in short):
+                yield "dead letters are evicted last", f"{gone}"
 
 
 def _admission(
@@ -131,7 +156,9 @@ def _growth(before: _Scan, after: _Scan, command: Any) -> int:
     if isinstance(command, Emit | KeepLogs):
         pairs = zip(old.streams, new.streams, strict=True)
         return sum(now[1] - was[1] for was, now in pairs if was[0] in (0, now[0]))
-    return new.size - old.size
+    # These may replace small values, which were in memory and so in two snapshots.
+    freed = 2 * old.memory if isinstance(command, Report | Restart | Fail) else 0
+    return new.size - old.size - freed
 
 
 def _evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> Iterator[Finding]:
@@ -139,6 +166,8 @@ def _evictions(before: _Scan, after: _Scan, events: Sequence[Event]) -> Iterator
         if event.kind != "removed" or event.error != EVICTED:
             continue
         gone = before.ended.get(event.task_id or "")
+        if gone is None and event.status in FINAL and event.task_id not in before.tasks:
+            continue  # It was archived.
         if gone is None:
             yield "only ended tasks are evicted", f"{event.task_id}"
             continue
@@ -162,6 +191,7 @@ def _seen(task: Task) -> _Seen:
     return _Seen(
         task.spec.queue,
         disk_use.task_bytes(task),
+        task_bytes(task),
         task.status.is_final,
         is_dead_letter(task),
         tuple((0, 0) if each is None else (each.lease_token, each.size) for each in streams),

@@ -44,6 +44,7 @@ class DuplicatePromises:
         self._version = machine.version  # The state machine version before the newest entry.
         self._keys: dict[_Key, _FirstUse] = {}  # Oldest first.
         self._retention_ms = DAY_MS
+        self._archived = 0  # How many of the oldest keys have left the memory.
         # Every task that was added under the rules that are checked here, by id.
         self._tenants: dict[str, str | None] = {}
         self._queues: dict[str, str | None] = {}
@@ -61,10 +62,13 @@ class DuplicatePromises:
             elif isinstance(command, Tick):
                 self._forget_keys()
             elif isinstance(command, Submit):
+                self._forget_keys(only_archived=True)
                 yield from self._submitted(command, reply)
         for event in events:
             self._happened(event)
         self._forget_keys()
+        state = self._machine.state
+        self._archived = len(self._keys) - len(state.keys) if state.archive.keys else 0
         self._version = self._machine.version
 
     def _submitted(self, command: Submit, reply: Submitted | Refused) -> Iterator[Finding]:
@@ -132,14 +136,18 @@ class DuplicatePromises:
         else:
             self._withdrawn.discard(task_id)
 
-    def _forget_keys(self) -> None:
-        """Forget old keys, by the state machine's clock even if that is wrong."""
+    def _forget_keys(self, *, only_archived: bool = False) -> None:
+        """Forget old keys, by the state machine's clock even if that is wrong.
+
+        Those in memory count until the timers run.
+        """
         since_ms = self._machine.wall_time_ms - self._retention_ms
         state = self._machine.state
-        while self._keys:
+        while self._keys and (self._archived > 0 or not only_archived):
             key, first = next(iter(self._keys.items()))
             # An entry whose work budget is used up leaves some old keys to the next one.
             is_left = not state.units_left and len(self._keys) <= len(state.keys)
-            if first.wall_ms > since_ms or is_left:
+            if first.wall_ms > since_ms or (is_left and not only_archived):
                 return
             del self._keys[key]
+            self._archived -= 1

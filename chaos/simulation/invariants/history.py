@@ -14,13 +14,15 @@ from typing import Any, NamedTuple
 
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
+from quorate.chaos.simulation.invariants.archive import ArchivePromises
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.lost_workers import Finding
 from quorate.chaos.simulation.invariants.output import judge_output
 from quorate.chaos.simulation.invariants.queues import Answered, Promises
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Command
+from quorate.cluster.state_machine.archive.commands import WithRows
+from quorate.cluster.state_machine.commands import Command, NotLookedUp
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
@@ -85,7 +87,7 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     """Apply the merged log to a new state machine, and repeat each read at its log index."""
     machine = StateMachine()
     promises = Promises(machine)
-    timekeeping = Timekeeping(machine)
+    timekeeping, archive = Timekeeping(machine), ArchivePromises(machine)
     answered: dict[int, Answered] = {}
     broken: list[Finding] = []
     positions: dict[str, list[int]] = defaultdict(list)
@@ -104,6 +106,7 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         if applied.command is not None:
             promises.before()
             done = apply_entry(machine, index, applied)
+            broken += archive.after(done.answered, done.events)
             broken += promises.after(index, done.answered, done.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
@@ -115,7 +118,8 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
                 replies.setdefault(tag, reply)
         for number in waiting.get(index, ()):
             answers[number] = machine.answer(reads[number].asked)
-    broken += timekeeping.finished()
+            broken += archive.read(reads[number])
+    broken += (*timekeeping.finished(), *archive.finished())
     return Replayed(positions, replies, events, answers, machine, accepted, answered, broken)
 
 
@@ -131,7 +135,7 @@ def events_of(ledger: Mapping[int, Applied]) -> list[Event]:
 
 
 class Done(NamedTuple):
-    """The replies and events of one entry."""
+    """The replies and events of one entry, without the commands that only asked for rows."""
 
     answered: list[tuple[Command[Any], Any]]
     events: tuple[Event, ...]
@@ -170,7 +174,13 @@ def apply_entry(machine: StateMachine, index: int, applied: Applied) -> Done:
         cluster_time_ms=entry.cluster_time_ms,
         wall_time_ms=entry.wall_time_ms,
     )
-    return Done(list(zip(commands, done.replies, strict=True)), done.events)
+    answered = zip(map(without_rows, commands), done.replies, strict=True)
+    return Done([each for each in answered if not isinstance(each[1], NotLookedUp)], done.events)
+
+
+def without_rows(command: Command[Any]) -> Command[Any]:
+    """The command as its client has sent it."""
+    return command.command if isinstance(command, WithRows) else command
 
 
 def _writes(
@@ -206,7 +216,8 @@ def _writes(
 
 def _reads(reads: Sequence[Attempt], replayed: Replayed) -> Iterator[Finding]:
     for number, read in enumerate(reads):
-        if not read.lacks_bodies and replayed.answers.get(number, read.value) != read.value:
+        is_whole = not (read.lacks_bodies or read.may_skip_tasks)
+        if is_whole and replayed.answers.get(number, read.value) != read.value:
             yield (
                 "a read returns the state at its index",
                 f"{read.process} at {read.index} on {read.node}: {read.asked}",

@@ -101,6 +101,7 @@ class _Begun(NamedTuple):
                 return False
             wanted = command.filter
             is_wanted = wanted.queue in (None, queue) and wanted.status in (None, status)
+            is_wanted &= set(wanted.meta) <= set(task.meta)
             has_text = (wanted.text or "").encode() in task.payload  # No result has the text.
             return is_wanted and has_text and status in _CHANGED_BY[command.action]
         if command.queue not in (None, queue):
@@ -127,6 +128,7 @@ class _LastSeen:
     moved_ms: int  # The wall time at which the task last changed.
     spec: TaskSpec
     payload: bytes = field(repr=False)
+    meta: tuple[tuple[str, str], ...] = ()
     has_steps: bool = False
     is_cancelling: bool = False  # Whether it has steps, and was ever asked to cancel.
 
@@ -244,8 +246,9 @@ class Promises:
             task = self._machine.state.task(DEFAULT_NAMESPACE, event.task_id)
             spec = TaskSpec("", "") if task is None else task.spec.plain
             payload = self._machine.state.answer(State.read, task.payload if task else b"", {})
+            meta = task.extras.meta if task and task.extras else ()
             self._places[event.task_id] = _LastSeen(
-                index, index, event.status, self._machine.wall_time_ms, spec, payload
+                index, index, event.status, self._machine.wall_time_ms, spec, payload, meta
             )
         elif event.task_id in self._places:
             place = self._places[event.task_id]
@@ -267,10 +270,10 @@ class Promises:
             if known is not None and known.finished_ms is None:
                 continue
             del self._begun[id_]
+            if known is not None and known.is_cut_short and self._machine.state.disk.quotas:
+                continue  # Archived tasks are retried only while there is room.
             for task_id, place in self._places.items():
-                task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
-                queue = None if task is None else task.spec.queue
-                if place.moved < begun.began and begun.selects(place, queue):
+                if place.moved < begun.began and begun.selects(place, place.spec.queue):
                     yield (
                         "a bulk operation covers every task it selects",
                         f"{begun.command.op} {id_} ended at {index}, {task_id} is {place.status}",

@@ -28,6 +28,7 @@ from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
+from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
 
 if TYPE_CHECKING:
@@ -362,6 +363,9 @@ class Judge:
                     return f"{node.name} considers {name} silent"
             for operation in machine.state.of(Operations).open.values():
                 return f"{node.name} has not finished {operation.id}"
+            archive = machine.state.archive
+            if archive.awaited or (archive.tasks and disk_quota.excess(machine.state) > 0):
+                return f"{node.name} waits for the leader to read the archive"
             quotas = machine.state.disk.quotas
             is_stale = not all(map(self.members.include, quotas))
             if is_stale or quotas.get(node.name) != node.replica.settings.disk_bytes_max:

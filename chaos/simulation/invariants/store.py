@@ -185,6 +185,7 @@ class _Model:
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
         if (
             is_idle
+            and not state.archive.tasks  # The leader may evict those first.
             and self._oldest_evictable()
             and disk_quota.used(state) > state.disk.room // 8 * 7
         ):

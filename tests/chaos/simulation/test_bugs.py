@@ -42,6 +42,7 @@ PROFILED = (
     "time-not-handed-over",
     "transfer-waits-for-disk",
     "workers-replace-limits",
+    *(name for name, bug in bugs().items() if (bug.profile or "").endswith("archive")),
     *(name for name, bug in bugs().items() if bug.profile == "flooded"),
     *(name for name, bug in bugs().items() if bug.profile in ("small-quotas", "uploads")),
     *(name for name, bug in bugs().items() if bug.profile in ("store", "full-store")),

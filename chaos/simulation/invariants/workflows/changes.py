@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
+from quorate.chaos.simulation.invariants.history import without_rows
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
-from quorate.cluster.state_machine.commands import Command, Refused
+from quorate.cluster.state_machine.archive.lookups import read_task
+from quorate.cluster.state_machine.commands import Command, NotLookedUp, Refused
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
@@ -58,12 +60,13 @@ class Change(NamedTuple):
     log_index: int
     wall_ms: int
     date_ms: int
-    command: Command[Any] | None  # None for the timers.
+    command: Command[Any] | None  # None for the timers, and if it only asked for rows.
     events: Sequence[Event]
     # The tasks that may have changed, as far as they exist before and afterwards.
     before: Mapping[str, TaskCopy]
     after: Mapping[str, TaskCopy]
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
+    unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
     reply: Any = None
 
     @property
@@ -102,7 +105,7 @@ class _Replay:
             for group in entry.groups:
                 for command in group.commands:
                     yield command
-                    self._note(command)
+                    self._note(without_rows(command))
 
         done = self._machine.apply_entry(
             cast("Sequence[Command[Any]]", commands()),
@@ -113,7 +116,8 @@ class _Replay:
         )
         self._note(None)
         for change, reply in zip(self._changes, (*done.replies, None), strict=True):
-            yield change._replace(reply=reply)
+            is_void = isinstance(reply, NotLookedUp)
+            yield change._replace(command=None) if is_void else change._replace(reply=reply)
 
     def _note(self, command: Command[Any] | None) -> None:
         machine, tasks = self._machine, self._tasks
@@ -127,12 +131,17 @@ class _Replay:
         tasks.update(after)
         times = machine.wall_time_ms, machine.wall_time_ms + machine.calendar_offset_ms
         is_settled = command is None and machine.state.units_left > 0
+        unread = frozenset(each[:2] for each in machine.state.archive.awaited)
         self._changes.append(
-            Change(machine.applied_index, *times, command, events, before, after, is_settled)
+            Change(
+                machine.applied_index, *times, command, events, before, after, is_settled, unread
+            )
         )
 
     def _copy(self, task_id: str, old: TaskCopy | None) -> TaskCopy | None:
-        task = self._machine.state.task(DEFAULT_NAMESPACE, task_id)
+        task = self._machine.state.answer(
+            lambda state, key: read_task(state, DEFAULT_NAMESPACE, key), task_id, {}
+        )
         if task is None:
             return None
         run = task.run or _NO_RUN

@@ -40,6 +40,9 @@ class WaitPromises:
         self._awaited: dict[_Step, str] = {}  # The child or dependency.
         self._owed: dict[_Step, _Ending] = {}
         self._ended: dict[str, _Ending] = {}  # The tasks that are over now.
+        # A dependency may change while the leader looks it up. Any of these outcomes is right.
+        self._possible: dict[_Step, set[tuple[StepStatus, bytes | None]]] = {}
+        self._removed: set[str] = set()
         self._until: dict[str, Sequence[Sequence[str]]] = {}
         # The runs that were asked to cancel, and may have suspended before they knew.
         self._surprised: set[int | None] = set()
@@ -49,6 +52,7 @@ class WaitPromises:
         yield from self._check_sleeps(change)
         self._note_endings(change)
         yield from self._check_endings(change)
+        self._note_lookups(change)
         self._note_waits(change)
         for task in change.after.values():
             yield from self._check_wait(change, task)
@@ -83,31 +87,48 @@ class WaitPromises:
             result = task.result if task and event.kind == "completed" else None
             ending = _Ending(_STATUS_AFTER[event.kind], result, change.log_index)
             self._ended[task_id] = ending
+            if event.kind == "removed":
+                self._removed.add(task_id)
             for step, other in self._awaited.items():
                 if other == task_id:
                     self._owed.setdefault(step, ending)
+                    self._possible.get(step, set()).add(ending[:2])
 
     def _check_endings(self, change: Change) -> Iterator[Finding]:
         for step, other in list(self._awaited.items()):
             task_id, name = step
             status, owed = _status(change, *step), self._owed.get(step)
             if status is OPEN:
-                if owed and change.is_settled and owed.log_index < change.log_index:
+                is_due = change.is_settled and step not in change.unread
+                if owed and is_due and owed.log_index < change.log_index:
                     yield "a step ends when its task ends", f"{name} of {task_id} waits for {other}"
                 continue
             del self._awaited[step]
             self._owed.pop(step, None)
+            possible = self._possible.pop(step, set()) | ({owed[:2]} if owed else set())
             if status is None or (status is StepStatus.CANCELLED and _gives_up(change, *step)):
                 continue
-            if owed and (change.after[task_id].steps[name].error or "").startswith("cluster_full"):
+            if possible and (change.after[task_id].steps[name].error or "").startswith(
+                "cluster_full"
+            ):
                 continue
-            if owed is None or (status, change.after[task_id].steps[name].result) != owed[:2]:
+            if (status, change.after[task_id].steps[name].result) not in possible:
                 yield "a step ends as its task did", f"{name} of {task_id} is {status}, not {owed}"
         for task in change.after.values():
             for name, other in task.awaited_tasks().items():
                 self._awaited[task.id, name] = other
                 if other in self._ended:
                     self._owed.setdefault((task.id, name), self._ended[other])
+
+    def _note_lookups(self, change: Change) -> None:
+        for step in change.unread & self._awaited.keys():
+            other, possible = self._awaited[step], self._possible.setdefault(step, set())
+            if owed := self._owed.pop(step, None):
+                possible.add(owed[:2])
+            if other in self._removed:
+                possible.add((StepStatus.CANCELLED, None))
+            if other in self._ended:
+                self._owed[step] = self._ended[other]
 
     def _note_waits(self, change: Change) -> None:
         command = change.command
