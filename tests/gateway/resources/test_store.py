@@ -13,6 +13,7 @@ from quorate import BlockingClient, Client, InvalidRequest, RequestRefused, Writ
 from quorate.node.local.cluster import wait_until
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica
+from tests.gateway.proxy.test_proxy import proxied
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.usefixtures("http")]
 
@@ -60,11 +61,12 @@ async def test_a_repeated_put_learns_that_it_won_even_if_the_key_is_gone(http, b
 
 
 @pytest.mark.parametrize("key", ["a/b", "{x}", "a b?c#d", "%2F", "ü" * 256, "007", "../x"])
-async def test_any_text_is_the_same_key_over_http_and_in_the_client(http, bucket, key):
+async def test_any_text_is_the_same_key_over_http_and_in_the_client(url, bucket, key):
     await bucket.put(key, {"raw": b"\0"})
 
     path = URL(f"/store/{bucket.name}/{quote(key, safe='')}", encoded=True)
-    _, entry = await call(http, "GET", path)
+    async with proxied(url) as proxy:
+        _, entry = await call(proxy, "GET", path)
 
     assert (entry["key"], entry["value"]) == (key, {"raw": {"$bytes": "AA=="}})
 

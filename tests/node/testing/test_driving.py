@@ -253,3 +253,18 @@ def test_an_async_handler_that_blocks_its_loop_does_not_block_the_node(quorate_c
     quorate_cluster.run_until_idle()
 
     assert statuses(quorate_cluster, note) == ["completed"]
+
+
+@task
+def greet_once() -> bool:
+    with BlockingClient() as client:
+        return client.bucket("greeted").put("ann", True, if_version=0, ttl=HOUR).stored
+
+
+def test_a_handlers_key_expires_when_time_is_advanced(quorate_cluster):
+    quorate_cluster.serve(greet_once)
+    assert [greet_once.submit().result() for _ in range(2)] == [True, False]
+
+    quorate_cluster.advance(HOUR + 1)
+
+    assert greet_once.submit().result()
