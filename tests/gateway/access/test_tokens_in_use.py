@@ -285,7 +285,7 @@ async def test_the_caller_can_ask_what_it_may_do(
         assert await answer.json() == {
             "needs_token": True,
             "name": "me",
-            "roles": ["read", "operate"],
+            "roles": ["read", "store", "topics", "operate"],
             "queues": ["a"],
             "warning": None,
         }
