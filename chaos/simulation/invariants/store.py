@@ -183,6 +183,7 @@ class _Model:
             yield EXPIRY, f"one is overdue at entry {state.now.index}"
         due_ms = self._machine.next_deadline().cluster_ms
         is_idle = due_ms is None or due_ms > state.now.cluster_ms
+        is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader makes room.
         if (
             is_idle
             and not state.archive.tasks  # The leader may evict those first.
