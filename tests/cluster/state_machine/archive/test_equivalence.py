@@ -87,6 +87,10 @@ def commands(rng, index, plain):
     if index % 25 == 24:
         action = rng.choice((OperationKind.RETRY, OperationKind.DELETE))
         command = ActOnTasks(f"action{index}", action, any_filter(rng, plain))
+    if isinstance(command, ActOnTasks) and command.action is OperationKind.RETRY:
+        # Cancelled dependants would end again in another order, because they wait for a lookup.
+        status = rng.choice((TaskStatus.FAILED, TaskStatus.EXPIRED))
+        command = replace(command, filter=command.filter._replace(status=status))
     if isinstance(command, ActOnTasks | RetryDead | Retry):
         yield from map(PauseQueue, workload.QUEUES)
         yield command
