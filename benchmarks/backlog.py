@@ -148,10 +148,16 @@ class Run:
             await asyncio.gather(*[self._verify(name, (0, self._count - 1)) for name in NODES])
 
     async def add_node(self) -> None:
+        await self._add_under_load(NEW, NODES)
+        async with self._processes.client(*NODES) as client:
+            await client.call("remove_member", {"id": NEW})
+        await self._processes.discard(NEW)
+
+    async def _add_under_load(self, new: str, members: Sequence[str]) -> None:
         processes = self._processes
-        async with processes.client(*NODES) as client, asyncio.TaskGroup() as group:
-            await processes.start_node(NEW, (*NODES, NEW))
-            joining = group.create_task(self._join(client))
+        async with processes.client(*members) as client, asyncio.TaskGroup() as group:
+            await processes.start_node(new, (*members, new))
+            joining = group.create_task(self._join(client, new))
             longest = 0.0
             while not joining.done():
                 began = time.monotonic()
@@ -160,10 +166,8 @@ class Run:
                 longest = max(longest, time.monotonic() - began)
                 await asyncio.sleep(began + 1 / LOAD_PER_SECOND - time.monotonic())
             self._note("longest_submit_during_catch_up_s", Result(value=longest))
-            await self.measure_disks("disk_of_new_node_mib", (NEW,))
-            await self._verify(NEW, self._sample())
-            await client.call("remove_member", {"id": NEW})
-        await processes.discard(NEW)
+            await self.measure_disks("disk_of_new_node_mib", (new,))
+            await self._verify(new, self._sample())
 
     async def restore(self) -> None:
         processes = self._processes
@@ -193,17 +197,17 @@ class Run:
                 sizes[name] = (await client.cluster())["disk_bytes"] // MIB
         self._note(key, Result(value=max(sizes.values()), details=sizes))
 
-    async def _join(self, client: Client) -> None:
-        member = {"id": NEW, "raft": self._processes.raft[NEW]}
+    async def _join(self, client: Client, new: str) -> None:
+        member = {"id": new, "raft": self._processes.raft[new]}
         async with self._timed("catch_up_s"):
             while True:
                 try:
                     await client.call("add_member", member, wait=PATIENCE_SECONDS)
                     break
                 except (ChangeRefused, OutcomeUnknown, RequestRefused) as error:
-                    say(f"  adding {NEW} again after: {error}")
+                    say(f"  adding {new} again after: {error}")
                     await asyncio.sleep(1)
-            await self._verify(NEW, (self._count - 1,))
+            await self._verify(new, (self._count - 1,))
 
     async def _work(self, missing: set[int]) -> None:
         async with self._processes.client(*NODES) as client:

@@ -3,10 +3,10 @@
     python -m benchmarks.history --node-mib 1024
     python -m benchmarks.history --tasks 200000 --node-mib 512
 
-Three nodes run small tasks, each of which names a customer. The first tasks run while the clocks
-are a month behind, and one in a hundred has an idempotency key. Then the nodes are killed and
-restarted, old tasks are read, searched, retried and submitted again, a fourth node joins under
-load, and a backup is restored to one node. The run needs 3 KB of free disk space for each task,
+One node runs small tasks, each of which names a customer. The first tasks run while its clock is a
+month behind, and one in a hundred has an idempotency key. Two more nodes join under load. Then all
+three are killed and restarted, old tasks are read, searched, retried and submitted again, and a
+backup is restored to one node. The run needs 3 KB of free disk space for each task,
 Linux, and libfaketime. It prints JSON, and its exit status is 0 if all targets are met.
 """
 
@@ -46,6 +46,7 @@ class HistoryRun(Run):
 
     def __init__(self, processes: Processes, count: int) -> None:
         super().__init__(processes, count)
+        self._ended = count  # Later tasks wait in another queue.
         self._customers = count // TASKS_A_CUSTOMER
         self._batch_ms: dict[int, int] = {}
         self._memory: list[list[int]] = [[] for _ in range(10)]  # Samples of each tenth of the run.
@@ -60,8 +61,7 @@ class HistoryRun(Run):
         ):
             await processes.kill(*processes.children)
             processes.variables = variables
-            for name in NODES:
-                await processes.start_node(name, NODES)
+            await processes.start_node(NODES[0], NODES[:1])
             starts, began = iter(numbers), time.monotonic()
             await asyncio.gather(*[self._run_batches(starts) for _ in range(LOOPS)])
         self._note("tasks_per_second", Result(value=self._count / (time.monotonic() - began)))
@@ -69,13 +69,17 @@ class HistoryRun(Run):
         self._note(
             "memory_growth", Result(value=medians[-1] / medians[1], details={"mib": medians})
         )
-        await self.measure_disks("disk_mib")
+        await self.measure_disks("disk_mib", NODES[:1])
+
+    async def add_nodes(self) -> None:
+        for at in range(1, len(NODES)):
+            await self._add_under_load(NODES[at], NODES[:at])
 
     async def read(self) -> None:
         async with self._processes.client(*NODES) as client:
             ended = (await client.queue("default"))["depth"]
-            lost = self._count - ended["completed"] - ended["failed"]
-            self._note("tasks_lost", Result(value=lost, bar=0, details={"of": self._count}))
+            lost = self._ended - ended["completed"] - ended["failed"]
+            self._note("tasks_lost", Result(value=lost, bar=0, details={"of": self._ended}))
             numbers = self._random.sample(range(self._count), PROBES)
             await self._time("by_id_ms", 50, (self._check(client, each) for each in numbers))
             customers = self._random.sample(range(self._customers), PROBES // 5)
@@ -88,7 +92,7 @@ class HistoryRun(Run):
         self._note("answers_wrong", Result(value=self._wrong, bar=0))
 
     async def _run_batches(self, starts: Iterable[int]) -> None:
-        async with self._processes.client(*NODES) as client:
+        async with self._processes.client(NODES[0]) as client:
             worker = (await client.register(slots=BATCH))["worker_id"]
             for start in starts:
                 tasks = [self._task(number) for number in range(start, start + BATCH)]
@@ -156,6 +160,7 @@ class HistoryRun(Run):
         task = {
             "id": uuid7(batch_ms, number),
             "type": "order",
+            "queue": "default" if number < self._ended else "later",
             "data": {"order": number, "note": "x" * 80},
             "meta": {"customer": str(number % self._customers)},
             "retention": KEPT_SECONDS,
@@ -193,7 +198,7 @@ async def measure(tasks: int, *, node_mib: int | None) -> Results:
     async with scratch_directory() as data:
         processes = Processes(data, backlog_bytes=count * 600, node_mib=node_mib)
         run = HistoryRun(processes, count)
-        phases = run.fill, run.restart, run.read, run.add_node, run.restore, run.conclude
+        phases = run.fill, run.add_nodes, run.restart, run.read, run.restore, run.conclude
         return await run_phases(processes, run, phases, node_mib)
 
 

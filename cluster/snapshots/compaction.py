@@ -48,6 +48,10 @@ LOG_GROWTH = 0.5
 # The number of entries between two snapshots also scales with the snapshot size. The log must grow
 # by at least one entry for this many bytes of the last snapshot.
 BYTES_AN_ENTRY = 1_000
+# Batches make few entries that take long to replay. So after this time, each new task counts as
+# this many entries.
+BATCHES_SECONDS = 60.0
+ENTRIES_A_TASK = 2
 DELETED_PACKS = 8  # A snapshot is also due once it would free this many packs.
 # Nodes normally take snapshots one at a time. A node stops waiting for the other nodes once its log
 # has grown by this multiple of the snapshot threshold.
@@ -86,6 +90,7 @@ class Snapshots:
         self._taken_at_bytes = 0
         self._taken_at_index = machine.applied_index
         self._stored_then = stored_bytes(machine.state)  # When the last snapshot began.
+        self._number_then, self._taken_at = machine.state.newest_number, self._loop.time()
         self._last_size = 0
         self._taking: asyncio.Task[None] | None = None
         self._is_stopped = False
@@ -196,17 +201,22 @@ class Snapshots:
         settings, size = self._settings, self._last_size
         grown = self._log.bytes_appended - self._taken_at_bytes
         entries = self._engine.applied_index - self._taken_at_index
+        entries_max = max(settings.snapshot_entries, size // BYTES_AN_ENTRY, 1)
+        if self._loop.time() > self._taken_at + BATCHES_SECONDS:
+            tasks = self._machine.state.newest_number - self._number_then
+            entries = max(entries, min(ENTRIES_A_TASK * tasks, entries_max + 1))  # Never overdue.
         deleted = self._stored_then - stored_bytes(self._machine.state)
         return max(
             deleted / max(settings.snapshot_bytes, size, DELETED_PACKS * settings.pack_bytes),
             grown / max(settings.snapshot_bytes, size * LOG_GROWTH, 1),
-            entries / max(settings.snapshot_entries, size // BYTES_AN_ENTRY, 1),
+            entries / entries_max,
         )
 
     def _is_taking(self) -> bool:
         return self._taking is not None and not self._taking.done()
 
     def _start(self) -> None:
+        self._number_then, self._taken_at = self._machine.state.newest_number, self._loop.time()
         self._stored_then = stored_bytes(self._machine.state)
         self._taken_at_bytes = self._log.bytes_appended
         self._taken_at_index = self._engine.applied_index
@@ -396,6 +406,7 @@ class Snapshots:
             reach("snapshot.machine_replaced")
             self._engine.installed(*place)
             self._taken_at_index = place.log_index
+            self._number_then = self._machine.state.newest_number
             self._stored_then = stored_bytes(self._machine.state)
             reach("snapshot.installed")
             self._on_installed(place)
