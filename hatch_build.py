@@ -31,7 +31,7 @@ STATE_MACHINE = (
     "event_history", "events", "hashing", "machine", "model", "new_task", "payloads",
     "sharded_dict", "sorted_records", "state", "timers", "versions",
     "archive.blocks", "archive.lookups", "archive.rows", "archive.terms", "archiving.sealing",
-    "records.archive_index",
+    "records.archive_index", "records.store", "store.receipts", "store.space", "store.writes",
     "flow_control.savings", "flow_control.usage",
     "memory.disk_quota", "memory.quota", "records.disk_use",
     "operations.bulk_operations", "operations.records",

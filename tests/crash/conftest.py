@@ -24,6 +24,8 @@ Report = Callable[[str], None]
 SNAPSHOTS_OFTEN = {"snapshot_bytes": 96 * 1024, "segment_bytes": 32 * 1024, "tail_entries": 50}
 # Nodes write a pack after a few bodies, and read nearly every body from its pack.
 SMALL_PACKS = {"pack_bytes": 32 * 1024, "body_cache_bytes": 16 * 1024}
+# The `ArchiveSettings` with which ended tasks leave the memory at once, and the index has pages.
+SMALL_BLOCKS = {"archive": (16, 200, 1_000, 16, 64)}
 
 
 @pytest.fixture

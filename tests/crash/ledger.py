@@ -47,6 +47,7 @@ class Ledger:
         self.acknowledged: dict[str, None] = {}
         self.refused: set[str] = set()
         self.results: dict[str, str] = {}  # The results of acknowledged completions.
+        self.archived = 0  # How many tasks `check_disks` has found in the archive.
         self.hashes: dict[int, str] = {}
         self.fates: Counter[str] = Counter()
         self._progress = asyncio.Event()
@@ -268,6 +269,7 @@ class Ledger:
         await self.nodes.kill(*self.nodes.names)
         for name, data in self.nodes.data.items():
             machine = read_directory(data).machine
+            self.archived = machine.state.archive.tasks
             for task_id in self.acknowledged:
                 task = machine.answer(GetTask(task_id))
                 if task is None or zlib.crc32(task.payload) != self.attempted[task_id]:
@@ -286,5 +288,5 @@ class Ledger:
         return (
             f"{len(self.acknowledged)} tasks acknowledged, {len(self.results)} completed, "
             f"{self.fates['unknown']} unknown, {self.fates['refused']} refused; "
-            f"{len(self.hashes)} states compared"
+            f"{len(self.hashes)} states compared, {self.archived} tasks archived"
         )

@@ -24,6 +24,7 @@ from quorate.cluster.errors import ChangeRefused, NotCommitted, QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
+from quorate.cluster.state_machine.records.archive import ArchiveSettings
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.local.child_process import hold_on_to_parent
@@ -62,6 +63,8 @@ def settings_of(options: Object) -> ReplicaSettings:
         os.fdatasync = os.fsync = lambda _descriptor: None  # type: ignore[assignment]
     secret = options.pop("secret", None)
     options["data"] = Path(options["data"])
+    if "archive" in options:
+        options["archive"] = ArchiveSettings(*options["archive"])
     return ReplicaSettings(**options, secret=secret.encode() if secret else None)
 
 

@@ -15,7 +15,7 @@ import pytest
 from quorate.gateway.client.client import Client
 from quorate.node.local.cluster import LocalCluster, wait_until
 from tests.conftest import StartCluster
-from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
+from tests.crash.conftest import SMALL_BLOCKS, SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.storms import storm
 
@@ -30,7 +30,7 @@ DONE_SECONDS = 60.0
 async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
-    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
+    nodes = make_nodes(**SNAPSHOTS_OFTEN, **SMALL_PACKS, **SMALL_BLOCKS)
     ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     report(f"QUORATE_TEST_SEED={seed}")
     await nodes.start()

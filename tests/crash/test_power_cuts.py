@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, Report, skip_out_loud
+from tests.crash.conftest import SMALL_BLOCKS, SMALL_PACKS, SNAPSHOTS_OFTEN, Report, skip_out_loud
 from tests.crash.disks import LoopDisk, why_not
 from tests.crash.ledger import BrokenWord, Ledger
 from tests.crash.nodes import Nodes
@@ -67,7 +67,7 @@ async def make_powered(tmp_path: Path) -> AsyncIterator[MakePowered]:
 async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_all(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:
-    nodes, cut_power = make_powered(**SNAPSHOTS_OFTEN, **SMALL_PACKS)
+    nodes, cut_power = make_powered(**SNAPSHOTS_OFTEN, **SMALL_PACKS, **SMALL_BLOCKS)
     ledger = Ledger(nodes, seed=seed, has_large_bodies=True)
     report(f"QUORATE_TEST_SEED={seed}")
     await nodes.start()
