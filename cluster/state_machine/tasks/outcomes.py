@@ -172,10 +172,10 @@ _new: Final = tuple.__new__  # Creates an `Accepted` three times as fast as its 
 )
 def complete(state: State, command: Complete) -> Accepted | Refused:
     """Accept the result, unless a newer lease has superseded the token."""
+    task = lookups.named_task(state, command.namespace, command.task_id)
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.result) > PAYLOAD_BYTES_MAX:
         return too_large("result", command.task_id, len(command.result))
-    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
@@ -252,10 +252,10 @@ def fail(state: State, command: Fail) -> Accepted | Refused:
     """
     if state.machine_version < CHOSEN_RETRIES_FROM and command.chooses_retry:
         return too_early(state.machine_version, "a chosen retry", CHOSEN_RETRIES_FROM)
+    task = lookups.named_task(state, command.namespace, command.task_id)
     overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if len(command.error) > PAYLOAD_BYTES_MAX:
         return too_large("error", command.task_id, len(command.error))
-    task = lookups.named_task(state, command.namespace, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
     token = command.lease_token
@@ -297,8 +297,8 @@ def _accept_failure(state: State, task: Task, run: Run, command: Fail) -> None:
 )
 def release(state: State, command: Release) -> Accepted | Refused:
     """Requeue the task at its old position, or cancel it if cancellation was requested."""
-    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     task = lookups.named_task(state, command.namespace, command.task_id)
+    overruns.reported(state, command.namespace, command.task_id, command.lease_token)
     if task is None:
         return leases.unknown(command.task_id)
     if not leases.is_current(task, command.lease_token):

@@ -165,8 +165,8 @@ def _ending_run(
     state: State, namespace: str, task_id: str, token: int
 ) -> Task | Accepted | Refused:
     """The task that runs under *token*, or else the reply."""
-    overruns.reported(state, namespace, task_id, token)
     task = find(state, namespace, task_id)
+    overruns.reported(state, namespace, task_id, token)
     if not isinstance(task, Task) or leases.is_current(task, token):
         return task
     if outcomes.was_accepted(task, token):
