@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import NamedTuple
 
 import msgpack
@@ -106,8 +107,7 @@ class BodyPromises:
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
             self.deprived.add(node.name)
-            manifests = (each for each, listed in self._manifests.items() if stored in listed)
-            if not (self._was_damaged(stored) or any(map(self._was_damaged, manifests))):
+            if not self._was_damaged(stored):
                 self._judge.broken(DURABLE, f"{node.name} lacks {stored}")
                 return
 
@@ -127,9 +127,12 @@ class BodyPromises:
                     bodies.add(stored, content)
         needed = self._with_archived(_references(frames))
         lacking = [s for s in needed if bodies.get(s) != self._bodies.contents[s]]
+        owed = sum(map(body_frames.owed_bodies, frames))
+        if owed and lacking and all(map(self._was_damaged, lacking)):
+            return  # The peers may have deleted these since, and the backup says so.
         if lacking or not reader.is_whole:
             self._judge.broken(BACKED_UP, f"that of {node.name} lacks {lacking[:1] or 'its end'}")
-        elif owed := sum(map(body_frames.owed_bodies, frames)):
+        elif owed:
             self._judge.broken(BACKED_UP, f"that of {node.name} claims to lack {owed} bodies")
 
     def contents(self) -> Mapping[Stored, bytes]:
@@ -145,7 +148,7 @@ class BodyPromises:
         kept = b"".join([*sections, *(contents[stored] for stored in live)])
         # Manifests and pages of the index have no data of tasks, and their bytes occur elsewhere.
         page_bytes = self._plan.page_postings * POSTING_BYTES
-        dead = (each for each in contents if each not in live and each not in self._manifests)
+        dead = (each for each in contents if each not in live and not self._is_manifest(each))
         return [each for each in dead if each.size > page_bytes and contents[each] not in kept]
 
     def outdated_blocks(self) -> set[Stored]:
@@ -173,8 +176,16 @@ class BodyPromises:
                     yield ERASED, f"{name} of {node.name} still has {stored}"
 
     def _was_damaged(self, stored: Stored) -> bool:
-        content = self._bodies.contents[stored]
-        return any(content in each for disk in self._disks.values() for each in disk.originals)
+        """Whether a fault has damaged a file with this body, or with a manifest that lists it."""
+        manifests = (each for each, listed in self._manifests.items() if stored in listed)
+        damaged = [file for disk in self._disks.values() for file in disk.originals]
+        contents = (self._bodies.contents[each] for each in chain([stored], manifests))
+        return any(content in file for content in contents for file in damaged)
+
+    def _is_manifest(self, stored: Stored) -> bool:
+        contents = self._bodies.contents
+        is_list = not stored.size % packing.REFERENCE.size
+        return is_list and packing.references_in(contents[stored])[0] in contents
 
     def _rows(self, block: Stored) -> list[bytes]:
         return list(msgpack.unpackb(self._bodies.contents[block])[0])

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.simulation.invariants.overruns import GoingRuns
-from quorate.cluster.state_machine.calendar import SET_BACKS_FROM
+from quorate.cluster.state_machine.calendar import SET_BACKS_FROM, set_backs
 from quorate.cluster.state_machine.commands import Command, SetCalendar
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
@@ -234,6 +234,9 @@ class SchedulePromises:
             )
         followed.numbers.add(number)
         followed.newest = number
+        state = self._machine.state
+        # For a date that comes again, a filter of the archive may wrongly say that its task exists.
+        is_next |= bool(state.archive.newest_block and set_backs(state)) and number > followed.done
         if followed.is_in_order and not is_next:
             yield (
                 "each due time of a schedule has one task, or is counted as missed or skipped",
