@@ -288,6 +288,8 @@ class Simulation:
         dead = bodies.dead()
         self.judge.happened["dead bodies"] = len(dead)
         deadline = self.world.now + max(self.plan.erase_seconds, 2 * SCRUB_SECONDS)
+        # With tiny packs and ranges, a collection takes about one disk operation for each body.
+        deadline += len(bodies.contents()) * self.plan.sync_seconds[1]
         for node in self.cluster.living:
             while not self.world.is_halted and (left := next(bodies.unsettled(node, dead), None)):
                 if self.world.now >= deadline:

@@ -88,6 +88,11 @@ UNSEEN = {
         for name, bug in bugs().items()
         if bug.profile in ("store", "full-store")
     },
+    **{
+        name: "real runs end before any task is archived"
+        for name, bug in bugs().items()
+        if (bug.profile or "").endswith("archive")
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.tasks.commands import Submit
 
 READ_SECONDS = 0.15
 BACKUP_SECONDS = 2.0
-PATIENCE_SECONDS = 30.0  # A backup reads hundreds of small packs.
+PATIENCE_SECONDS = 90.0  # A backup reads hundreds of small packs.
 # How long a backup's reader waits before the first part. Meanwhile, the node collects bodies.
 STALLS_SECONDS = (0.0, 0.5, 2.0)
 

@@ -42,6 +42,7 @@ class Historian(Submitter):
         super().__init__(*given)
         self._old: list[NewTask] = []
         self._rows: dict[str, tuple[Found, ...]] = {}  # As they were last read, by task.
+        self._archived: set[str] = set()  # The tasks that had a row then.
         self._operations = count(1)
 
     async def run(self) -> None:
@@ -95,9 +96,10 @@ class Historian(Submitter):
         return f"{time[:8]}-{time[8:]}-7{random_id[15:]}"
 
     async def _revisit(self) -> None:
-        task = self.dice.choice(self._old)
+        archived = [task for task in self._old if task.id in self._archived]
+        task = self.dice.choice(self.dice.choice((self._old, archived or self._old)))
         await self.read(GetTask(task.id))
-        if self.dice.random() < 0.3:
+        if task.id not in self._archived and self.dice.random() < 0.6:
             await self._read_rows(task.id)
         if kind := self.dice.choice((None, None, None, Retry, Retry, Cancel, RemoveDead)):
             await self._propose(kind(task.id))
@@ -107,6 +109,7 @@ class Historian(Submitter):
     async def _read_rows(self, task_id: str) -> None:
         if found := (await self.read(ReadRows((task_id,), needs_whole_rows=True))).value:
             self._rows[task_id] = found
+            self._archived |= {each.name for each in found if each.rows}
 
     async def _search(self) -> None:
         roll = self.dice

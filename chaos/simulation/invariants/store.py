@@ -186,7 +186,6 @@ class _Model:
         is_idle &= disk_quota.evicted_archive(state) is None  # Else the leader makes room.
         if (
             is_idle
-            and not state.archive.tasks  # The leader may evict those first.
             and self._oldest_evictable()
             and disk_quota.used(state) > state.disk.room // 8 * 7
         ):
