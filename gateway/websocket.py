@@ -83,7 +83,7 @@ class ServedConnection:
         self._request = request
         self._socket = socket
         self._outbox = Outbox()
-        self._calls = CallsInFlight(service, self._outbox)
+        self._calls = CallsInFlight(service, self._outbox, socket.ws_protocol)
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:

@@ -47,7 +47,8 @@ _log = logging.getLogger(__name__)
 class CallsInFlight:
     """The unanswered calls of one connection. Their replies are put into *outbox*."""
 
-    def __init__(self, service: Service, outbox: Outbox) -> None:
+    def __init__(self, service: Service, outbox: Outbox, protocol: str | None) -> None:
+        self._protocol = protocol
         self._service = service
         self._outbox = outbox
         self._caller = current_caller()
@@ -180,7 +181,7 @@ class CallsInFlight:
             if route is None:
                 self._reply_problem(number, _unknown(called.name))
                 return
-            call = FrameCall(service, route, called, outbox, is_large)
+            call = FrameCall(service, route, called, outbox, is_large, self._protocol)
             if self._caller is not None:
                 self._caller.check_roles(route.roles)
             # This task has inherited the caller from the request that opened the connection.

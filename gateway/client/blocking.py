@@ -219,6 +219,8 @@ class BlockingClient(BlockingSchedules):
     buckets = blocking(Client.buckets)
     task = blocking(Client.task)
     tasks = iterating(Client.tasks)
+    data = blocking(Client.data)
+    result = blocking(Client.result)
     tasks_page = blocking(Client.tasks_page)
     task_events = blocking(Client.task_events)
     cancel = blocking(Client.cancel)

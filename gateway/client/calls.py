@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Literal, TypedDict, Unpack
 from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
+from quorate.gateway.client.large_values import download
 from quorate.gateway.schema.timestamps import PointInTime, of_caller
 from quorate.gateway.wire.ids import new_id
 
@@ -164,6 +165,14 @@ class Pages(Calls):
     async def task(self, task_id: str, *, wait: float = 0) -> Object:
         """Return a task. With *wait*, wait up to that many seconds until it has ended."""
         return await self.call("task", {"id": task_id}, wait=wait)
+
+    async def data(self, task_id: str) -> Any:
+        """Return the data of a task. `task` shows data over 1 MiB only as `data_bytes`."""
+        return await download(self._caller, task_id, "data")
+
+    async def result(self, task_id: str, *, step: str | None = None) -> Any:
+        """Return the result of a completed task or *step*, of any size. It does not wait."""
+        return await download(self._caller, task_id, "result", step)
 
     async def tasks_page(
         self, *, limit: int = 50, cursor: str | None = None, **filters: Unpack[TaskFilters]

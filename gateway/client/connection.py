@@ -53,6 +53,10 @@ READ_BYTES_MAX = 64 << 10
 OnPushed = Callable[[Pushed], None]
 
 
+class Oversized(ValueError):
+    """A call is too large, and was not sent."""
+
+
 class Unreachable(NotCommitted):
     """The connection could not be opened or is closed: the request was not sent."""
 
@@ -213,6 +217,7 @@ class Connection:
         *,
         timeout_seconds: float,
         extras: Mapping[str, object] | None = None,
+        bytes_max: int = FRAME_BYTES_MAX,
     ) -> Answer:
         """Call the operation *name*. *body* also contains the path and query parameters.
 
@@ -225,7 +230,7 @@ class Connection:
             AnswerLost: the call may have been executed.
             TypeError, ValueError, OverflowError: the body cannot be serialized, or is too large.
         """
-        number, response = self.begin(name, body, extras)
+        number, response = self.begin(name, body, extras, bytes_max)
         deadline = self._loop.time() + timeout_seconds + self._outbox.size / BYTES_PER_SECOND_MIN
         self._deadlines[number] = (deadline, name, timeout_seconds, self.transfers.seconds)
         if deadline < self._timer_at:
@@ -252,7 +257,11 @@ class Connection:
         return self.begin(name, body, extras)[1]
 
     def begin(
-        self, name: str, body: Mapping[str, object] | None, extras: Mapping[str, object] | None
+        self,
+        name: str,
+        body: Mapping[str, object] | None,
+        extras: Mapping[str, object] | None,
+        bytes_max: int = FRAME_BYTES_MAX,
     ) -> tuple[int, asyncio.Future[Answer]]:
         """Send a call. Returns its number and the future of its response."""
         if self.closed.is_set():
@@ -267,9 +276,10 @@ class Connection:
         if self.is_first_version:
             extras = {name: text for name, text in (extras or {}).items() if name != "tracestate"}
         frame = frames.packed_call(self._packer, number, name, body or {}, extras or {})
-        if len(frame) > FRAME_BYTES_MAX:
-            raise ValueError(
-                f"the call {name!r} has {len(frame):,} bytes, the limit is {FRAME_BYTES_MAX:,}"
+        if len(frame) > bytes_max:
+            self._packer = msgpack.Packer(default=simplified)  # Its buffer would never shrink.
+            raise Oversized(
+                f"the call {name!r} has {len(frame):,} bytes, the limit is {bytes_max:,}"
             )
         self._calls[number] = response
         self._outbox.put(frame)

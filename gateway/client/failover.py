@@ -17,7 +17,9 @@ from msgspec import Struct
 
 from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, QuorateError
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
-from quorate.gateway.client.connection import Answer, AnswerLost, Unreachable
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.gateway.client import large_values
+from quorate.gateway.client.connection import Answer, AnswerLost, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
 from quorate.gateway.client.older_nodes import without_members
@@ -26,6 +28,7 @@ from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.schema.preferences import preferring_wait
+from quorate.gateway.wire.frames import FRAME_BYTES_MAX
 
 UNREACHED = 0
 UNAUTHORIZED = 401
@@ -43,6 +46,7 @@ ANSWER_SECONDS = 10.0
 # calls that a node accepts on one connection.
 WAITING_MAX = 500
 CALLING_MAX = 400  # Maximum number of other concurrent calls. Further calls wait in the client.
+TRANSFERS_MAX = 4  # Maximum number of concurrent uploads and downloads.
 CROWDED_WAIT_SECONDS = 1.0
 # Maximum duration of a long poll. If too many long polls are in progress, a new one may wait this
 # much longer than other calls before it is sent.
@@ -69,6 +73,7 @@ class _Call(Struct):
     answer_seconds: float
     until: float  # The loop time at which retries end.
     is_limited: bool  # Whether an attempt in progress must also end at `until`.
+    may_upload: bool = False
     failures: int = 0
     may_have_happened: bool = False
 
@@ -127,6 +132,7 @@ class Caller:
         self._connections = Connections(nodes.avoid, credentials)
         self._waiting = _Places(WAITING_MAX)
         self._calling = _Places(CALLING_MAX)
+        self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
         self._answered_at = float("-inf")  # When a call was last answered.
         self._refused: Answer | None = None  # The latest response, if its call has to be retried.
 
@@ -148,11 +154,13 @@ class Caller:
         patience_seconds: float | None = None,
         accepts_503: bool = False,
         answer_seconds: float = ANSWER_SECONDS,
+        may_upload: bool = True,
     ) -> Answer:
         """Call the operation on one node after another, until one answers.
 
         *wait* is for long polls: how many seconds the node may wait before it answers.
         If there is no answer *answer_seconds* after that time, the next node is asked.
+        With *may_upload*, large data and results in *body* are sent in chunks first.
 
         Raises:
             RequestRefused: the cluster rejected the request.
@@ -171,6 +179,7 @@ class Caller:
         try:
             # If retries are turned off, the only attempt may take the full `answer_seconds`.
             call = _Call(name, body, extras, answer_seconds, began + patience, patience > 0)
+            call.may_upload = may_upload and name in large_values.CALLS
             if wait:
                 call = self._as_long_poll(call, wait, now + patience)
             while True:
@@ -179,8 +188,18 @@ class Caller:
                 if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
                     return answer
                 await self._prepare_retry(url, call, answer)
+        except Oversized:
+            if not call.may_upload:
+                raise
         finally:
             places.release()
+        return await self._call_with_uploads(call, patience)
+
+    async def _call_with_uploads(self, call: _Call, patience: float) -> Answer:
+        async with large_values.uploaded(self, call.name, call.body) as rest:
+            return await self.call(
+                call.name, rest, extras=call.extras, patience_seconds=patience, may_upload=False
+            )
 
     def _as_long_poll(self, call: _Call, wait: float, until: float) -> _Call:
         """Return *call* as a long poll, which the node may hold for up to *wait* seconds."""
@@ -248,7 +267,11 @@ class Caller:
                     extras = preferring_wait(extras, left)
             before = connection.transfers.seconds
             answer = await connection.call(
-                call.name, call.body, timeout_seconds=seconds, extras=extras
+                call.name,
+                call.body,
+                timeout_seconds=seconds,
+                extras=extras,
+                bytes_max=PAYLOAD_BYTES_MAX if call.may_upload else FRAME_BYTES_MAX,
             )
             if connections.leaving:
                 connections.close_if_idle(connection)

@@ -96,7 +96,8 @@ class Handle(Generic[R]):
         task = await self.ended(timeout=timeout)
         if error := NO_RESULTS.get(task["status"]):
             raise error(task)
-        return cast("R", self._typed(task["result"]))
+        result = await self._client.result(self.id) if "result_bytes" in task else task["result"]
+        return cast("R", self._typed(result))
 
     def _typed(self, result: Any) -> Any:
         """Convert *result* to the annotated type, or return it unchanged if it does not fit."""

@@ -22,9 +22,9 @@ _OPTIONAL_FROM_1_1: _Members = {
     "heartbeat": frozenset({"blocked_slots"}),
 }
 _OPTIONAL_FROM_1_2: _Members = {
-    "register": frozenset({"steps"}),
-    "offer": frozenset({"steps"}),
-    "lease": frozenset({"steps"}),
+    "register": frozenset({"steps", "large"}),
+    "offer": frozenset({"steps", "large"}),
+    "lease": frozenset({"steps", "large"}),
     "fail": frozenset({"cancelled"}),
 }
 _NEEDED_FROM_1_2: _Members = {

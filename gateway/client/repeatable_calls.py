@@ -13,12 +13,14 @@ READS = frozenset({
     "limit", "limits", "livez", "nodes", "operation", "queue", "queues", "readyz", "schedule",
     "schedules", "task", "task_events", "task_logs", "task_output", "task_path", "tasks",
     "steps", "watch_task", "worker", "workers", "buckets", "key", "keys", "read_keys", "subscribe",
+    "task_chunk",
 })  # fmt: skip
 _ALWAYS = READS | {
     "cancel", "complete", "continue_without", "drain", "fail", "heartbeat", "lease", "leave",
     "pause_queue", "pause_schedule", "progress", "put_schedule", "release", "resume_limit",
     "resume_queue", "resume_schedule", "set_limit", "set_queue", "upgrade_cluster",
     "disown_limit", "disown_queue", "disown_schedule",
+    "add_chunk", "drop_upload",
     "emit", "keep_logs", "set_type_options", "add_steps", "suspend", "restart",
 }  # fmt: skip
 _IF_NAMED = (

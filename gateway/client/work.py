@@ -8,6 +8,7 @@ from typing import TypedDict, Unpack
 from quorate.gateway.client.calls import Calls
 from quorate.gateway.client.errors import WorkerUnknown
 from quorate.gateway.client.failover import Object
+from quorate.gateway.client.large_values import download
 from quorate.gateway.schema.timestamps import Duration, in_seconds
 from quorate.gateway.wire.ids import new_id
 
@@ -23,6 +24,7 @@ class WorkerSession(TypedDict, total=False):
     code_version: str
     child_processes: bool  # Whether all handlers run in child processes.
     steps: bool  # Whether the worker continues a task from its saved steps.
+    large: bool  # Whether the worker takes tasks with more than 1 MiB of data.
 
 
 class Work(Calls):
@@ -36,6 +38,9 @@ class Work(Calls):
         """Lease up to *slots* tasks. Waits up to *wait* seconds; the list may be empty."""
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
         leased: list[Object] = (await self.call("lease", body, wait=wait))["tasks"]
+        for each in leased:
+            if "data_bytes" in each:
+                each["data"] = await download(self._caller, each["id"], "data")
         return leased
 
     async def heartbeat(

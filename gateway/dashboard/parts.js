@@ -155,7 +155,7 @@ export const titled = (heading, ...actions) =>
 
 /** A JSON value, or the text of an error. */
 export function block(name, value, kind = "") {
-	const text = kind === "error" ? value : JSON.stringify(value, null, 2);
+	const text = kind ? value : JSON.stringify(value, null, 2);
 	return h("section", { class: `block ${kind}` }, h("h2", name), h("pre", { tabindex: "0" }, text));
 }
 

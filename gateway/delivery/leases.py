@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, TypedDict, cast
+from typing import Annotated, NotRequired, TypedDict, cast
 
 from quorate.cluster.state_machine.model import Lease
 from quorate.gateway.resources.step_pages import StepPageResponse, page_bytes_max, shown_page
@@ -16,7 +16,7 @@ from quorate.gateway.schema.response_sizes import (
     map_bytes_max,
     text_bytes_max,
 )
-from quorate.gateway.schema.responses import Count, Id, LeaseToken, Seconds, Time, stored
+from quorate.gateway.schema.responses import Count, Id, LargeSize, LeaseToken, Seconds, Time, stored
 from quorate.gateway.wire.encoding import Stored
 
 
@@ -28,6 +28,7 @@ class LeasedTask(TypedDict):
     attempt: Count
     type: str
     data: object
+    data_bytes: NotRequired[LargeSize]
     queue: str
     priority: Count
     timeout: Seconds | None
@@ -56,6 +57,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 
 # Copying this is much quicker than building so large a dict for each task.
 _EMPTY = cast("LeasedTask", dict.fromkeys(LeasedTask.__annotations__))
+del _EMPTY["data_bytes"]
 
 
 def shown_lease(given: Lease) -> LeasedTask:
@@ -77,6 +79,8 @@ def shown_lease(given: Lease) -> LeasedTask:
     shown["tenant"] = given.tenant
     shown["key"] = given.key
     shown["parent"] = given.parent
+    if given.payload_bytes:
+        shown["data"], shown["data_bytes"] = None, given.payload_bytes
     if given.traceparent:
         shown["traceparent"], shown["tracestate"] = trace_context.parts(given.traceparent)
         shown["waited"] = number(given.waited_ms)

@@ -39,6 +39,7 @@ from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.leases import leases_fitting
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
+from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted, after_step
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.response_sizes import ANSWER_BYTES_MAX
@@ -67,7 +68,7 @@ class PollRequest(NamedTuple):
     wait_seconds: float
     request_id: str | None
     lease_tokens: tuple[int, ...] | None = None  # Leases that the worker holds, if it lists them.
-    runs_steps: bool = False
+    abilities: Abilities = NO_ABILITIES
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""Store what workers register besides their sessions: options of types, and that they run steps.
+"""Store what workers register besides their sessions: options of types, and their abilities.
 
 What the cluster's state machine version does not have yet is kept in memory here, and proposed
 after the cluster upgrade.
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.new_task import TypeOptions
 from quorate.cluster.state_machine.scheduling.commands import Register, SetTypeOptions
-from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker
+from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions, GetWorker, WorkerView
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.gateway.schema.outcomes import after_step
@@ -31,6 +31,20 @@ WAITING_MAX = 1_000  # For each kind of waiting command. If there are more, the 
 _log = logging.getLogger(__name__)
 
 _Make = Callable[[], Command[Any] | None]  # Returns None if the command is no longer needed.
+
+
+class Abilities(NamedTuple):
+    """What a worker can do beyond running ordinary tasks."""
+
+    runs_steps: bool = False
+    takes_large: bool = False
+
+    def are_known_of(self, worker: WorkerView | Register) -> bool:
+        """Whether *worker* has all of them."""
+        return worker.runs_steps >= self.runs_steps and worker.takes_large >= self.takes_large
+
+
+NO_ABILITIES = Abilities()
 
 
 class _Waiting(NamedTuple):
@@ -47,7 +61,7 @@ class Registrations:
         self._replica = replica
         self._options = _Waiting(OPTIONS_KEPT_FROM, {})
         self._notifications = _Waiting(STEPS_FROM, {})
-        self._step_workers = _Waiting(STEPS_FROM, {})
+        self._abilities = _Waiting(STEPS_FROM, {})
         self._task: asyncio.Task[None] | None = None  # Waits for the cluster upgrade.
 
     @asynccontextmanager
@@ -76,11 +90,14 @@ class Registrations:
             yield
             self._keep(self._options, known.types, lambda: known)
 
-    def runs_steps(self, worker_id: str) -> None:
-        """See to it that a worker gets tasks with steps, if it has registered without them."""
+    def enable(self, worker_id: str, abilities: Abilities) -> None:
+        """Store the abilities of a worker, if it has registered without them."""
+        if not any(abilities):
+            return
         worker = self._replica.machine.answer(GetWorker(worker_id))
-        if worker is None or not worker.runs_steps:  # This node may not know the worker yet.
-            self._keep(self._step_workers, worker_id, partial(self._with_steps, worker_id))
+        # This node may not know the worker yet.
+        if worker is None or not abilities.are_known_of(worker):
+            self._keep(self._abilities, worker_id, partial(self._enabled, worker_id, abilities))
 
     async def close(self) -> None:
         """Stop waiting for the cluster upgrade."""
@@ -105,12 +122,14 @@ class Registrations:
         is_replaced = options._replace(notify=None) not in stored
         return None if is_replaced else SetTypeOptions((options.type,), (options,))
 
-    def _with_steps(self, worker_id: str) -> Register | None:
+    def _enabled(self, worker_id: str, abilities: Abilities) -> Register | None:
         worker = self._replica.machine.answer(GetWorker(worker_id))
-        if worker is None or worker.runs_steps or worker.status is WorkerStatus.LOST:
+        if worker is None or abilities.are_known_of(worker) or worker.status is WorkerStatus.LOST:
             return None
         served = (worker.queues, worker.types, worker.tags)
-        return Register(worker_id, worker.name, *served, worker.slots, worker.node, runs_steps=True)
+        return Register(
+            worker_id, worker.name, *served, worker.slots, worker.node, **abilities._asdict()
+        )
 
     def _keep(self, waiting: _Waiting, key: Hashable, make: _Make) -> None:
         commands = waiting.commands
@@ -122,7 +141,7 @@ class Registrations:
             self._task = asyncio.create_task(self._store_later())
 
     async def _store_later(self) -> None:
-        kinds = (self._options, self._notifications, self._step_workers)
+        kinds = (self._options, self._notifications, self._abilities)
         while any(kind.commands for kind in kinds):
             await asyncio.sleep(LOOK_SECONDS)
             try:

@@ -35,6 +35,7 @@ from quorate.gateway.delivery.cleanups import Cleanups, until_committed
 from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.leases import leases_fitting, shown_lease
 from quorate.gateway.delivery.notifier import Notifier
+from quorate.gateway.delivery.registrations import NO_ABILITIES, Abilities
 from quorate.gateway.schema.outcomes import accepted
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import time_slices
@@ -57,7 +58,7 @@ class Offering(NamedTuple):
     # None means that the worker holds every lease that was sent on this connection.
     lease_tokens: tuple[int, ...] | None
     ahead: tuple[tuple[str, int], ...] = ()  # As in `Offer`.
-    runs_steps: bool = False
+    abilities: Abilities = NO_ABILITIES
 
 
 class Pusher:

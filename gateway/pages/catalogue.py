@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from quorate.gateway.pages import backup, events, metrics
+from quorate.gateway.pages import backup, events, metrics, values
 
-STREAMS = (events.follow, backup.download, metrics.scrape)
+STREAMS = (values.task_data, values.task_result, events.follow, backup.download, metrics.scrape)

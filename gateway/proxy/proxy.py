@@ -30,7 +30,7 @@ from quorate.gateway.proxy.upstreams import Upstream, Upstreams, target_of
 from quorate.gateway.resources.catalogue import route_of
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
-from quorate.gateway.server.bodies import BODY_BYTES_MAX, bodies
+from quorate.gateway.server.bodies import BODY_BYTES_MAX, HEAD_BYTES, Reader, bodies
 from quorate.gateway.server.listener import EDGE, Edge, answer_problems
 
 # How long to retry if no node responds. This matches how long a node waits for a leader.
@@ -59,6 +59,24 @@ class _Request:
     headers: Mapping[str, str]
     content: bytes
     unknown: Problem | None = None  # Set once a node may have executed the request.
+    rest: Reader | None = None  # If set, `content` is only the head of a large body.
+    is_spent: bool = False  # Whether a part of the rest was sent, so that no other node can get it.
+    unreadable: Problem | None = None  # Why the rest could not be read.
+
+    def body(self) -> AsyncIterator[bytes] | io.BytesIO | None:
+        if self.rest is not None:
+            return self._parts(self.rest)
+        return io.BytesIO(self.content) if self.content else None
+
+    async def _parts(self, rest: Reader) -> AsyncIterator[bytes]:
+        yield self.content
+        self.is_spent = True
+        try:
+            while part := await rest.more():
+                yield part
+        except Problem as problem:
+            self.unreadable = problem
+            raise
 
 
 class _NoResponse(Exception):
@@ -117,10 +135,11 @@ class Proxy:
                 # Ask for events, but not as an `EventSource` does. The node would turn temporary
                 # errors into an empty stream with status 200, and the proxy could not detect them.
                 headers["Accept"] = f"{streams.EVENT_STREAM}, */*;q=0.1"
-            content = await reader.content()
-            return await self._answered(
-                request, _Request(request.method, target_of(request), headers, content)
-            )
+            takes_large = _takes_large(request)
+            content = await (reader.head() if takes_large else reader.content())
+            rest = reader if takes_large and len(content) > HEAD_BYTES else None
+            forwarded = _Request(request.method, target_of(request), headers, content, rest=rest)
+            return await self._answered(request, forwarded)
 
     async def _answered(self, request: web.Request, forwarded: _Request) -> web.StreamResponse:
         """Try the nodes one by one for up to `PATIENCE_SECONDS`, and return a node's response.
@@ -160,7 +179,7 @@ class Proxy:
                     self._upstreams.prefer(upstream)
                     return last
                 if last.status in _NOT_EXECUTED:
-                    if asyncio.get_running_loop().time() > until:
+                    if forwarded.is_spent or asyncio.get_running_loop().time() > until:
                         break
                     continue
                 reason = f"{upstream} does not know the outcome"
@@ -168,8 +187,10 @@ class Proxy:
                 continue
             forwarded.unknown = _unknown(reason)
             route = route_of(forwarded.method, request.rel_url.raw_path)
-            if not is_request_repeatable(route, request.headers, forwarded.content):
-                raise forwarded.unknown
+            if forwarded.rest or not is_request_repeatable(
+                route, request.headers, forwarded.content
+            ):
+                raise forwarded.unreadable or forwarded.unknown
         if forwarded.unknown is not None and last is not None:
             raise forwarded.unknown
         return last
@@ -193,7 +214,7 @@ class Proxy:
                     forwarded.method,
                     URL(upstream.url + forwarded.target, encoded=True),
                     headers=forwarded.headers,
-                    data=io.BytesIO(forwarded.content) if forwarded.content else None,
+                    data=forwarded.body(),
                     skip_auto_headers=_NOT_MADE_UP,
                     allow_redirects=False,
                     ssl=self._upstreams.tls,
@@ -247,6 +268,13 @@ def create_proxy(
         allowed_hosts=allowed_hosts,
     )
     return app
+
+
+def _takes_large(request: web.Request) -> bool:
+    if not request.can_read_body or 0 < (request.content_length or 0) <= HEAD_BYTES:
+        return False
+    route = route_of(request.method, request.rel_url.raw_path)
+    return route is not None and route.body is not None and route.body.takes_large
 
 
 def _unknown(what: str) -> Problem:

@@ -11,6 +11,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX, SLOTS_MAX
+from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS, Plain
 from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
@@ -36,10 +37,12 @@ from quorate.gateway.schema import field_types
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.outcomes import write_headers
 from quorate.gateway.schema.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
-from quorate.gateway.schema.responses import Id, Reply, Status, stored
+from quorate.gateway.schema.responses import Id, LargeSize, Reply, Status, stored
 from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.schema.tickets import UPLOAD, check_null, replacing
 from quorate.gateway.server.calls import Body, BodyParser, Call
 from quorate.gateway.server.service import Service
+from quorate.gateway.server.uploads import owner
 from quorate.gateway.wire.encoding import Format, encode, pack
 
 resource = Resource("/tasks", key=TASK_ID)
@@ -51,11 +54,11 @@ check_token = field_types.integer(1, (1 << 63) - 1)
 LEASE_TOKEN = Field(
     "lease_token", check_token, "Token of the lease under which the task ran.", is_required=True
 )
-RESULT = Field("result", field_types.anything, "The result; null if omitted; 1 MiB at most.")
+RESULT = Field("result", field_types.anything, "The result; null if omitted; 64 MiB at most.")
 ERROR = Field("error", field_types.string, "Error message; 1 MiB at most.", is_required=True)
 RETRY = Field("retry", field_types.boolean, "Whether the task may be tried again.", default=True)
 PROGRESS = Field("progress", field_types.anything, "Any value; 1 MiB at most.", is_required=True)
-COMPLETION = Shape("Completion", LEASE_TOKEN, RESULT)
+COMPLETION = Shape("Completion", LEASE_TOKEN, RESULT, UPLOAD, rule=replacing(RESULT.name))
 STARTED = Field(
     "started",
     field_types.boolean,
@@ -162,10 +165,14 @@ _Value = tuple[int, bytes, str]
 _Failure = Callable[[str], Fail]
 
 
-def _result_of(body: Body) -> _Value:
+def _result_of(body: Body) -> tuple[_Value, bool]:
+    """The result, and whether it is the ticket of an upload."""
     members = COMPLETION.parse(body.value)
+    if members.has(UPLOAD):
+        check_null(RESULT.name, members.get(RESULT, None))
+        return (members[LEASE_TOKEN], members[UPLOAD], str(body.written_in)), True
     written = bounded(encode(members.get(RESULT, None), body.written_in), "result")
-    return members[LEASE_TOKEN], written, str(body.written_in)
+    return (members[LEASE_TOKEN], written, str(body.written_in)), False
 
 
 def _progress_of(body: Body) -> _Value:
@@ -217,6 +224,7 @@ class SettledResponse(TypedDict):
         Annotated[Literal[True], "The outcome was reported before; this request changed nothing."]
     ]
     result: NotRequired[Annotated[object, "On a repeated completion: the stored result."]]
+    result_bytes: NotRequired[LargeSize]
 
 
 class CompletionsResponse(TypedDict):
@@ -229,16 +237,24 @@ class CompletionsResponse(TypedDict):
     roles=WORK,
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
-    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name),
-    problems=LEASE_PROBLEMS,
+    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True, uses_rules=True),
+    problems=[*LEASE_PROBLEMS, "upload_unknown", "upgrade_pending", "cluster_full"],
 )
-async def complete(call: Call, task_id: str, result: _Value) -> Reply[SettledResponse]:
+async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Reply[SettledResponse]:
     """Complete a task with its result."""
-    committed = await call.service.propose(Complete(task_id, *result))
+    result, is_uploaded = given
+    if is_uploaded:
+        await call.service.check_rules(LARGE_FROM, "uploads")
+    command = Complete(task_id, *result, uploaded_by=owner() if is_uploaded else None)
+    committed = await call.service.propose(command)
     reply = settled(committed)
     if committed.reply.is_duplicate:
         view = await task_after(call, committed.index, task_id)
-        reply.value["result"] = view and stored(view.result, view.result_content_type)
+        reply.value["result"] = view and stored(
+            view.result, view.result_content_type, view.result_bytes
+        )
+        if view and view.result_bytes:
+            reply.value["result_bytes"] = view.result_bytes
     return reply
 
 

@@ -19,6 +19,7 @@ from quorate.gateway.resources import (
     task_types,
     tasks,
     topics,
+    uploads,
     workers,
 )
 from quorate.gateway.schema.resource import CALL, Route
@@ -29,6 +30,7 @@ RESOURCES = (
     attempts.resource,
     steps.resource,
     output.resource,
+    uploads.resource,
     dead_letters.resource,
     queues.resource,
     limits.resource,

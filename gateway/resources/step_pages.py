@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from quorate.cluster.state_machine.step_values import (
     StepCursor,
@@ -16,7 +16,7 @@ from quorate.gateway.resources.task_responses import DescribedException, describ
 from quorate.gateway.schema import field_types, timestamps
 from quorate.gateway.schema.field_types import Check
 from quorate.gateway.schema.response_sizes import stored_bytes, text_bytes_max
-from quorate.gateway.schema.responses import Count, Id, Status, Time, one_of, stored
+from quorate.gateway.schema.responses import Count, Id, LargeSize, Status, Time, one_of, stored
 
 CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
 SIGNAL_NAME = "[^#:]{1,200}"
@@ -42,6 +42,7 @@ class _Step(TypedDict):
     added: Annotated[Count, "Sorts the steps in the order in which they were added."]
     position: Annotated[Count | None, "The order in which the steps ended."]
     result: object
+    result_bytes: NotRequired[LargeSize]
     error: str | None
     exception: DescribedException | None
     task_id: Annotated[Id | None, "The child or the dependency."]
@@ -108,13 +109,13 @@ def _written(cursor: StepCursor) -> str:
 
 
 def _shown(step: StepView) -> _Step:
-    return {
+    shown: _Step = {
         "name": step.name,
         "kind": step.kind,
         "status": step.status,
         "added": step.added,
         "position": step.position,
-        "result": stored(step.result, step.content_type),
+        "result": stored(step.result, step.content_type, step.result_bytes),
         "error": step.error,
         "exception": None if step.exception is None else described_exception(step.exception),
         "task_id": step.task_id,
@@ -123,3 +124,6 @@ def _shown(step: StepView) -> _Step:
         "finished_at": timestamps.written(step.finished_at_ms),
         "code_version": step.code_version,
     }
+    if step.result_bytes:
+        shown["result_bytes"] = step.result_bytes
+    return shown

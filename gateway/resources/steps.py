@@ -86,7 +86,7 @@ async def get_steps(call: Call, task_id: str, poll: Poll) -> Reply[StepPageRespo
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     body=ADDING,
-    problems=[*LEASE_PROBLEMS, "cluster_full"],
+    problems=[*LEASE_PROBLEMS, "cluster_full", "upload_unknown"],
 )
 async def add_steps(call: Call, task_id: str, adding: Adding) -> Reply[StepPageResponse]:
     """Add up to 1,000 steps to a running task. A child also needs the role `submit`."""

@@ -32,6 +32,7 @@ from quorate.cluster.state_machine.new_task import (
     spec_as_submitted,
     without_defaults,
 )
+from quorate.cluster.state_machine.payloads import LARGE_FROM, read_ticket
 from quorate.cluster.state_machine.scheduling.workers import OPTIONS_KEPT_FROM
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.resources.task_options import DATA, OF_TYPE, OPTIONS, SUBMISSION, TYPE, Option
@@ -39,7 +40,14 @@ from quorate.gateway.schema import field_types, trace_context
 from quorate.gateway.schema.bulk import BATCH_TASKS_MAX
 from quorate.gateway.schema.field_types import Check, Invalid
 from quorate.gateway.schema.fields import Field, Members, Shape
-from quorate.gateway.schema.problems import ERRORS_MAX, FieldError, Problem, invalid
+from quorate.gateway.schema.problems import (
+    ERRORS_MAX,
+    FieldError,
+    Problem,
+    invalid,
+    upgrade_pending,
+)
+from quorate.gateway.schema.tickets import UPLOAD, check_null
 from quorate.gateway.wire.encoding import Format, canonical, encode, pack, plain
 from quorate.gateway.wire.ids import new_id
 
@@ -69,6 +77,7 @@ TEMPLATE_BYTES_MAX = 1_024  # A template is not cached if its packed fields exce
 
 # The checks of the options that each submission validates for itself.
 _OWN_CHECKS = {name: each.check.read for name, each in OPTIONS.items() if not each.is_shared}
+_OWN_CHECKS[UPLOAD.name] = UPLOAD.check.read
 _FIELDS_MAX = len(SUBMISSION.fields)
 _LEFT_OUT = TaskSpec._fields.index("left_out")
 _TRACEPARENT = Extras._fields.index("traceparent")
@@ -85,8 +94,16 @@ class _Template:
         self, members: Members, defaults: SubmitDefaults, written_in: Format, rules: int
     ) -> None:
         self.spec = _spec_of(members, defaults, written_in, rules)
+        if members.has(UPLOAD):
+            if rules < LARGE_FROM:
+                raise upgrade_pending("uploads")
+            self.spec = self.spec._replace(is_large=True)
         self.written_in = written_in
-        own = [OPTIONS[name] for name in members.values if name in _OWN_CHECKS and name != "id"]
+        own = [
+            OPTIONS[name]
+            for name in members.values
+            if name in _OWN_CHECKS and name not in ("id", UPLOAD.name)
+        ]
         own = [each for each in own if _is_kept(each, rules)]
         self.is_plain = not own
         # The names of the unshared options that each record stores, with their indexes in it.
@@ -103,6 +120,10 @@ class _Template:
         task_id = own.get("id") or new_id()
         payload = encode(data, self.written_in)
         spec = self.spec
+        if spec.is_large:
+            check_null(DATA.name, data)
+            payload = own[UPLOAD.name]
+            _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
         if self.is_plain and key is None and trace is None:
             return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
         for name, place in self.in_spec:

@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.step_values import DEPENDENCIES_MAX, STEPS_FR
 from quorate.gateway.schema import field_types
 from quorate.gateway.schema.field_types import Check, Invalid, integer, number, text, thousandths
 from quorate.gateway.schema.fields import Field, Shape
+from quorate.gateway.schema.tickets import UPLOAD, replacing
 
 T = TypeVar("T")
 
@@ -310,13 +311,18 @@ ALL_OPTIONS_FROM = max(option.since for option in _TABLE if not option.is_hint)
 
 TYPE = Field("type", check_type, "Type of the task; it selects the handler.", is_required=True)
 DATA = Field(
-    "data", field_types.anything, "Input for the handler; 1 MiB at most.", is_required=True
+    "data",
+    field_types.anything,
+    "Input for the handler; 64 MiB at most in `POST /tasks`, otherwise 1 MiB.",
+    is_required=True,
 )
 SUBMISSION = Shape(
     "Submission",
     TYPE,
     DATA,
+    UPLOAD,
     *_TABLE,
+    rule=replacing(DATA.name),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _TABLE if option.needs},
 )
@@ -324,7 +330,8 @@ NOT_OF_CHILD = frozenset({"id", "idempotency_key", "unique", "unique_key", "key_
 _OF_CHILD = [option for option in _TABLE if option.name not in NOT_OF_CHILD]
 CHILD_TASK = Shape(
     "ChildTask",
-    *(TYPE, DATA, *_OF_CHILD),
+    *(TYPE, DATA, UPLOAD, *_OF_CHILD),
+    rule=replacing(DATA.name),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
 )

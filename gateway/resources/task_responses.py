@@ -20,6 +20,7 @@ from quorate.gateway.schema.responses import (
     Count,
     Id,
     Keywords,
+    LargeSize,
     LeaseToken,
     Named,
     Seconds,
@@ -139,6 +140,8 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
+    data_bytes: NotRequired[LargeSize]
+    result_bytes: NotRequired[LargeSize]
     body_unavailable: NotRequired[
         Annotated[Literal[True], "Only in lists: values that could not be read are shown as null."]
     ]
@@ -167,7 +170,7 @@ _CHECKPOINT_READERS: Mapping[str, Callable[[bytes], _Checkpointed]] = {
 
 
 def shown_task(view: TaskView) -> TaskResponse:
-    """A task as clients get it. Fields that do not apply are null, except `body_unavailable`."""
+    """A task as clients get it. Fields that do not apply are null, unless they are optional."""
     parent, state = trace_context.parts(view.traceparent) if view.traceparent else (None, None)
     progress = stored(view.progress, view.progress_content_type)
     last_progress, checkpoint = (None, None) if progress is None else _split(progress)
@@ -175,7 +178,7 @@ def shown_task(view: TaskView) -> TaskResponse:
     shown: TaskResponse = {
         "id": view.id,
         "type": view.type,
-        "data": Stored(view.payload, view.content_type),
+        "data": stored(view.payload, view.content_type, view.payload_bytes),
         "status": view.status.value,
         "attempts": view.attempts,
         "deliveries": view.deliveries,
@@ -194,7 +197,7 @@ def shown_task(view: TaskView) -> TaskResponse:
         "progress": progress,
         "last_progress": last_progress,
         "checkpoint": checkpoint,
-        "result": stored(view.result, view.result_content_type),
+        "result": stored(view.result, view.result_content_type, view.result_bytes),
         "error": view.error,
         "exceptions": [_exception(*each) for each in view.exceptions],
         "cancel_requested": view.cancel_requested,
@@ -204,10 +207,16 @@ def shown_task(view: TaskView) -> TaskResponse:
         "parent": None if view.extras is None else view.extras.parent,
         "step_counts": None if counts is None else {name.value: count for name, count in counts},
         "blocked_on": list(view.blocked_on),
+        "data_bytes": view.payload_bytes or 0,
+        "result_bytes": view.result_bytes or 0,
         "body_unavailable": True,
     }
     if not view.has_lost_bodies:
         del shown["body_unavailable"]
+    if not view.payload_bytes:
+        del shown["data_bytes"]
+    if not view.result_bytes:
+        del shown["result_bytes"]
     return shown
 
 

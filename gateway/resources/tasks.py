@@ -17,6 +17,7 @@ from quorate.cluster.errors import EntriesGone, QuorateError
 from quorate.cluster.results import Answered, Committed, Consistency
 from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.events import EVENT_KINDS
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.records.archive import Archive
 from quorate.cluster.state_machine.records.idempotency import KEYS_MAX, Keys
@@ -94,6 +95,7 @@ _SUBMISSION_PROBLEMS = (
     "cluster_full",
     "idempotency_full",
     "queue_full",
+    "upload_unknown",
 )
 _KEY_HEADER = openapi.parameter(submissions.IDEMPOTENCY_KEY, "header") | {
     "name": submissions.HEADER
@@ -181,7 +183,7 @@ async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
     roles=SUBMIT,
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
-    body=BodyParser(SUBMISSION, _task_of, stored="data", uses_rules=True),
+    body=BodyParser(SUBMISSION, _task_of, stored="data", takes_large=True, uses_rules=True),
     statuses=[201, 200],
     problems=_SUBMISSION_PROBLEMS,
     request_headers=[_KEY_HEADER, _PREFER],
@@ -268,6 +270,9 @@ async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTa
     first: dict[str, _Data] = {}
     repeated = []
     for new in tasks:
+        if new.spec.is_large:
+            repeated.append(new)
+            continue
         own = _Data(new.payload, new.spec.content_type)
         if new.id not in first:
             view = (await service.read(GetTask(new.id), STALE)).value
@@ -284,7 +289,8 @@ async def _as_known(service: Service, tasks: tuple[NewTask, ...]) -> tuple[NewTa
 
 
 def _are_equal(one: _Data, other: _Data) -> bool:
-    return is_same(decode_stored(*one), decode_stored(*other))
+    """A view of large data has no payload, and equals no small data."""
+    return bool(one.payload) and is_same(decode_stored(*one), decode_stored(*other))
 
 
 # One task.
@@ -346,7 +352,14 @@ async def get_task(call: Call, task_id: str, wait: tuple[float, Reading]) -> Rep
     wait_seconds, reading = wait
     answered = await _task_when_ended(call, task_id, wait_seconds, reading)
     headers = read_headers(answered, reading)
-    return Reply(shown_task(known(answered.value, "task", task_id, headers)), headers=headers)
+    view = known(answered.value, "task", task_id, headers)
+    if view.result_bytes and call.is_of_older_client:  # It would take the null for the result.
+        raise Problem(
+            "too_large",
+            f"the result of task {task_id} has {view.result_bytes:,} bytes, and this client can "
+            f"read {PAYLOAD_BYTES_MAX:,}: upgrade it, or use GET /tasks/{task_id}/result",
+        )
+    return Reply(shown_task(view), headers=headers)
 
 
 @resource.get(

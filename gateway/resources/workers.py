@@ -8,6 +8,7 @@ from prometheus_client.core import Metric
 
 from quorate.cluster.state_machine.model import AHEAD_TYPES_MAX, SLOTS_MAX, WorkerStatus
 from quorate.cluster.state_machine.new_task import DEFAULT_QUEUE
+from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,
@@ -25,6 +26,7 @@ from quorate.gateway.access.roles import OPERATE, READ, WORK
 from quorate.gateway.access.scopes import unknown_worker
 from quorate.gateway.delivery.leases import LeasedTask, shown_lease
 from quorate.gateway.delivery.long_poll import PollRequest
+from quorate.gateway.delivery.registrations import Abilities
 from quorate.gateway.delivery.worker_push import Offering
 from quorate.gateway.resources.attempts import check_token
 from quorate.gateway.resources.submissions import type_options_of
@@ -129,6 +131,14 @@ STEPS_AGAIN = Field(
     "Repeats `steps` of the registration, which a cluster cannot store before its upgrade.",
     default=False,
 )
+LARGE = Field(
+    "large",
+    field_types.boolean,
+    "Whether the worker fetches the data of a lease that has `data_bytes`. Only such workers get "
+    "tasks with more than 1 MiB of data.",
+    default=False,
+)
+LARGE_AGAIN = Field(LARGE.name, LARGE.check, "Repeats `large`, like `steps`.", default=False)
 OPTIONS = Field(
     "options",
     check_options,
@@ -147,6 +157,7 @@ REGISTRATION = Shape(
     OPTIONS,
     CHILD_PROCESSES,
     STEPS,
+    LARGE,
 )
 
 WANTED_MAX = Field("max", field_types.integer(1, SLOTS_MAX), "Maximum number of tasks.", default=1)
@@ -161,7 +172,7 @@ HELD = Field(
     _check_tokens,
     "Tokens of the leases that the worker holds. The node resends any lease not listed here.",
 )
-WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN)
+WISH = Shape("Wish", WANTED_MAX, WAIT, REQUEST_ID, HELD, STEPS_AGAIN, LARGE_AGAIN)
 
 LEASE_TOKENS = Field(
     "lease_tokens",
@@ -198,7 +209,7 @@ AHEAD = Field(
     ),
     "For each task type, how many tasks the worker prefetches while its slots are busy.",
 )
-OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN)
+OFFER = Shape("Offer", EPOCH, OFFERED_SLOTS, HELD, AHEAD, STEPS_AGAIN, LARGE_AGAIN)
 
 
 class Registration(NamedTuple):
@@ -206,7 +217,7 @@ class Registration(NamedTuple):
 
     session: Register
     options: SetTypeOptions | None
-    runs_steps: bool  # Even if the cluster's version does not allow this in the session.
+    abilities: Abilities  # Even if the cluster's version does not allow them in the session.
 
 
 def registration_of(
@@ -228,12 +239,13 @@ def registration_of(
         code_version=members.get(CODE_VERSION, None) if is_version_known else None,
         has_child_processes=members[CHILD_PROCESSES] and rules >= HALVING_FROM,
         runs_steps=members[STEPS] and rules >= STEPS_FROM,
+        takes_large=members[LARGE] and rules >= LARGE_FROM,
     )
     named = members.get(OPTIONS, None)
     if named is None:
-        return Registration(session, None, members[STEPS])
+        return Registration(session, None, _abilities(members))
     options = tuple(type_options_of(type_, each, defaults) for type_, each in named.items())
-    return Registration(session, SetTypeOptions(types, options), members[STEPS])
+    return Registration(session, SetTypeOptions(types, options), _abilities(members))
 
 
 def _registration_of(body: Body) -> Registration:
@@ -250,7 +262,7 @@ def poll_of(body: object) -> PollRequest:
         wait_seconds,
         members.get(REQUEST_ID, None),
         _held(members),
-        members[STEPS_AGAIN],
+        _abilities(members),
     )
 
 
@@ -258,8 +270,12 @@ def _offering_of(body: Body) -> Offering:
     members = OFFER.parse(body.value)
     ahead = tuple((members.get(AHEAD, None) or {}).items())
     return Offering(
-        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, members[STEPS_AGAIN]
+        members[EPOCH], members[OFFERED_SLOTS], _held(members), ahead, _abilities(members)
     )
+
+
+def _abilities(members: Members) -> Abilities:
+    return Abilities(members[STEPS], members[LARGE])
 
 
 def _held(members: Members) -> tuple[int, ...] | None:
@@ -293,6 +309,7 @@ class WorkerResponse(TypedDict):
     attempts_failed: Annotated[Count, "Number of failed attempts. `tasks_processed` includes them."]
     child_processes: Annotated[bool, "Whether all handlers run in child processes."]
     steps: Annotated[bool, "Whether the worker gets tasks with steps."]
+    large: Annotated[bool, "Whether the worker gets tasks with more than 1 MiB of data."]
     code_version: str | None
     started_at: Time
     last_heartbeat: Time
@@ -360,12 +377,12 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[WorkerPageRe
 )
 async def register(call: Call, registration: Registration) -> Reply[SessionResponse]:
     """Register a worker, which starts its session."""
-    session, options, runs_steps = registration
+    session, options, abilities = registration
     allowed = options and allowed_for_worker(call, options)
     async with call.service.registrations.registering(allowed, session.worker_id):
         committed = await call.service.propose(session)
-    if runs_steps and not session.runs_steps:
-        call.service.registrations.runs_steps(session.worker_id)
+    if not abilities.are_known_of(session):
+        call.service.registrations.enable(session.worker_id, abilities)
     lease_ms = round(call.service.lease_seconds * 1000)
     registered: SessionResponse = {
         "worker_id": committed.reply.worker_id,
@@ -428,8 +445,7 @@ async def lease(call: Call, worker_id: str, request: PollRequest) -> Reply[Lease
     """Lease tasks to a worker. If there are none, the request waits."""
     service = call.service
     await service.check_worker(worker_id)
-    if request.runs_steps:
-        service.registrations.runs_steps(worker_id)
+    service.registrations.enable(worker_id, request.abilities)
     async with service.while_visible(GetWorker(worker_id), unknown_worker(worker_id)):
         committed = await service.polls.lease(worker_id, request, service.timeout_seconds)
     tasks = await time_slices.each(shown_lease, committed.reply)
@@ -451,8 +467,7 @@ async def offer(call: Call, worker_id: str, offering: Offering) -> Reply[OfferRe
     service = call.service
     await service.check_worker(worker_id)
     index = await service.sessions.offer(worker_id, offering, call.outbox, service.timeout_seconds)
-    if offering.runs_steps:
-        service.registrations.runs_steps(worker_id)
+    service.registrations.enable(worker_id, offering.abilities)
     offered: OfferResponse = {"success": True, "complete_batch": service.rules >= BATCHES_FROM}
     return Reply(offered, headers={"Quorate-Applied-Index": str(index)})
 
@@ -516,6 +531,7 @@ def _shown(view: WorkerView) -> WorkerResponse:
         "attempts_failed": view.attempts_failed,
         "child_processes": view.has_child_processes,
         "steps": view.runs_steps,
+        "large": view.takes_large,
         "code_version": view.code_version,
         "started_at": timestamps.written(view.started_at_ms),
         "last_heartbeat": timestamps.written(view.last_heartbeat_ms),

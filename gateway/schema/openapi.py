@@ -12,10 +12,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
 from typing import Any
 
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.gateway.access.roles import ALL, Roles
 from quorate.gateway.schema import queries, responses
 from quorate.gateway.schema.bulk import LINES, VALUES_MAX
-from quorate.gateway.schema.field_types import Schema
+from quorate.gateway.schema.field_types import Schema, uuid
 from quorate.gateway.schema.fields import Field, Shape
 from quorate.gateway.schema.problems import CONTENT_TYPE, PROBLEM_TYPES
 from quorate.gateway.schema.resource import Route, Stream
@@ -122,10 +123,18 @@ def _stream(stream: Stream) -> dict[str, Any]:
         codes.add("invalid")
     refused = _refused(code for code in PROBLEM_TYPES if code in codes)
     page = _page(stream.path, stream.summary, {"200": _content(stream.media)} | refused)
-    about = {
+    about: dict[str, Any] = {
         "parameters": _query_parameters(stream.query),
         "security": _security(stream.roles),
     }
+    if "{id}" in stream.path:
+        about["parameters"].insert(
+            0, {"name": "id", "in": "path", "required": True, "schema": uuid.schema}
+        )
+        about |= {
+            "operationId": page["operationId"].replace("s_{id}", ""),
+            "tags": [stream.path.split("/")[1]],
+        }
     return page | about
 
 
@@ -193,6 +202,8 @@ def _body(parser: BodyParser[Any]) -> Schema:
         if parser.many is not None
         else f"{CONTENT_BYTES_MAX >> 20} MiB at most, not counting whitespace and escapes in JSON."
     )
+    if parser.takes_large:
+        limit += f" Besides, `{parser.stored}` may have {LARGE_BYTES_MAX >> 20} MiB."
     return {
         "required": not parser.shape.allows_empty,
         "description": limit,

@@ -49,6 +49,7 @@ PROBLEM_TYPES: Mapping[str, ProblemType] = {
     "forbidden_origin": ProblemType(403, "Requests from other sites' web pages are not allowed"),
     "not_found": ProblemType(404, "Path or call not found"),
     "task_unknown": ProblemType(404, "Task not found"),
+    "result_unknown": ProblemType(404, "The task or step has no result"),
     "worker_unknown": ProblemType(404, "Worker not found"),
     "member_unknown": ProblemType(404, "Cluster member not found"),
     "operation_unknown": ProblemType(404, "Operation not found"),

@@ -70,6 +70,10 @@ Seconds = Annotated[float, Keywords(minimum=0)]
 LeaseToken = Annotated[int, Keywords(minimum=1)]
 ClusterTime = Annotated[int, "Cluster time, in milliseconds."]
 Cursor = Annotated[str | None, "Cursor of the next page; null on the last page."]
+LargeSize = Annotated[
+    Count,
+    "Only for a value over 1 MiB, which is shown as null: see `/tasks/{id}/data` and `/result`.",
+]
 Status = Annotated[str, one_of(TaskStatus)]
 
 
@@ -77,9 +81,13 @@ class SuccessResponse(TypedDict):
     success: Literal[True]
 
 
-def stored(payload: bytes | None, content_type: str | None) -> Stored | None:
-    """A result or a progress report, if the task has one."""
-    return None if payload is None or content_type is None else Stored(payload, content_type)
+def stored(
+    payload: bytes | None, content_type: str | None, large_size: int | None = None
+) -> Stored | None:
+    """A result or a progress report, if the task has one. None if it is large."""
+    if payload is None or content_type is None or large_size:
+        return None
+    return Stored(payload, content_type)
 
 
 def name_of(response: Any) -> str:

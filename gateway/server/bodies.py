@@ -13,12 +13,16 @@ from typing import TypeVar
 
 from aiohttp import web
 
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.gateway.schema.problems import Problem, too_large
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX
 
 B = TypeVar("B", bytes, bytearray)
 
 BODY_BYTES_MAX = 16 << 20
+HEAD_BYTES = PAYLOAD_BYTES_MAX  # A longer body may have a large value, and is read as a stream.
+STREAMED_BYTES_MAX = 4 * LARGE_BYTES_MAX  # This leaves room for whitespace and escapes.
 BODY_SILENCE_SECONDS = 30.0
 BODY_SECONDS_MAX = 300.0  # Limits how long a slow body holds memory.
 # Time between two pongs while a large message arrives on a WebSocket. The client's ping waits
@@ -62,6 +66,7 @@ class Reader:
     def __init__(self, bodies: Bodies, request: web.Request) -> None:
         self._bodies = bodies
         self._request = request
+        self._seconds_left = BODY_SECONDS_MAX
         self.bytes_held = 0
 
     async def content(self) -> bytes:
@@ -70,30 +75,39 @@ class Reader:
         Raises:
             Problem: `too_large`, `request_timeout`, or `overloaded` because of other bodies.
         """
-        if (self._request.content_length or 0) > BODY_BYTES_MAX:
-            raise too_large(BODY_BYTES_MAX)
-        if self._request.content.is_eof():  # Small bodies arrive with the headers.
-            return self._held(self._request.content.read_nowait())
-        try:
-            async with asyncio.timeout(BODY_SECONDS_MAX):
-                return await self._read()
-        except TimeoutError:
-            raise _too_slow() from None
+        return await self._read(BODY_BYTES_MAX, bytes_max=BODY_BYTES_MAX)
 
-    async def _read(self) -> bytes:
-        content = bytearray()
-        while chunk := await self._chunk():
-            content += chunk
-            self._held(content)
-        return bytes(content)
+    async def head(self) -> bytes:
+        """Like `content`, for a body with a large value. Beyond `HEAD_BYTES`, go on with `more`."""
+        return await self._read(HEAD_BYTES, bytes_max=STREAMED_BYTES_MAX)
 
-    async def _chunk(self) -> bytes:
+    async def more(self) -> bytes:
+        """The next part, or no bytes at the end. Only the time spent here counts for the limit."""
+        clock = asyncio.get_running_loop().time
+        began = clock()
         try:
-            async with asyncio.timeout(BODY_SILENCE_SECONDS):
-                return await self._request.content.readany()
+            async with asyncio.timeout(min(BODY_SILENCE_SECONDS, self._seconds_left)):
+                part = await self._request.content.readany()
         except TimeoutError:
+            if self._seconds_left < BODY_SILENCE_SECONDS:
+                raise _too_slow() from None
             silence = f"no part of the body arrived for {BODY_SILENCE_SECONDS:g} seconds"
             raise _timeout(silence) from None
+        self._seconds_left -= clock() - began
+        if self._request.content.total_bytes > STREAMED_BYTES_MAX:
+            raise too_large(STREAMED_BYTES_MAX)
+        return part
+
+    async def _read(self, wanted: int, *, bytes_max: int) -> bytes:
+        if (self._request.content_length or 0) > bytes_max:
+            raise too_large(bytes_max)
+        if self._request.content.is_eof():  # Small bodies arrive with the headers.
+            return self._held(self._request.content.read_nowait())
+        content = bytearray()
+        while len(content) <= wanted and (part := await self.more()):
+            content += part
+            self._held(content)
+        return bytes(content)
 
     def _held(self, content: B) -> B:
         """Return *content*, the part received so far. If it is large, count its memory first."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from aiohttp import web
 from msgspec import Struct
 
+from quorate.cluster.state_machine.payloads import LARGE_FROM
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.schema.bulk import LINES, decode_bulk
 from quorate.gateway.schema.fields import Shape
@@ -25,10 +26,13 @@ from quorate.gateway.schema.headers import HEADER_CHARACTERS_MAX, listed
 from quorate.gateway.schema.preferences import preferred_wait
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
 from quorate.gateway.schema.responses import Reply
-from quorate.gateway.server.bodies import bodies
+from quorate.gateway.schema.tickets import UPLOAD
+from quorate.gateway.server.bodies import HEAD_BYTES, Reader, bodies
 from quorate.gateway.server.service import Service, limited_to
+from quorate.gateway.server.uploads import RequestUpload
 from quorate.gateway.wire.encoding import Format, Undecodable, decode, json_bytes_min, written
-from quorate.gateway.wire.frames import HEADERS, Called
+from quorate.gateway.wire.frames import HEADERS, NEWEST_PROTOCOL, Called
+from quorate.gateway.wire.ids import normalized
 from quorate.gateway.wire.offload import INLINE_BYTES_MAX, free_gradually, run_on_thread
 from quorate.gateway.wire.send_buffer import Outbox
 
@@ -73,6 +77,7 @@ class BodyParser(Generic[T_co]):
     # For a batch, the field with the list of tasks or steps. It may be larger than other bodies.
     many: str | None = None
     stored: str | None = None  # The field that becomes a payload: see `decode`.
+    takes_large: bool = False  # Whether that field is replaced by an upload if it is large.
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
     reads_empty: bool = False
@@ -93,6 +98,11 @@ class Call(ABC):
     path: Mapping[str, str]  # The parameters in the route's path.
     # The HTTP headers, or the options of a WebSocket call that have the same names.
     headers: Mapping[str, str]
+
+    @property
+    def is_of_older_client(self) -> bool:
+        """Whether the caller is known to use the protocol of an earlier release."""
+        return False
 
     @property
     @abstractmethod
@@ -130,13 +140,14 @@ async def _answer_within(seconds: float, handler: Handler, call: Call) -> Reply[
 class HttpCall(Call):
     """A call that arrived as an HTTP request."""
 
-    __slots__ = ("_request",)
+    __slots__ = ("_request", "upload")
 
     def __init__(self, service: Service, request: web.Request) -> None:
         self.service = service
         self.path = request.match_info
         self.headers = request.headers
         self._request = request
+        self.upload: RequestUpload | None = None
 
     @property
     def query(self) -> Mapping[str, object]:
@@ -155,7 +166,12 @@ class HttpCall(Call):
             return parse(Body({}, Format.JSON, self))  # Content-Type does not matter then.
         media = _media_of(self._request, takes_lines=parser.takes_lines)
         with bodies.reading(self._request) as reader:
-            content = await reader.content()
+            if parser.takes_large and self.service.rules >= LARGE_FROM:
+                content = await reader.head()
+                if len(content) > HEAD_BYTES:
+                    content = await self._without_large(content, reader, media, parser)
+            else:
+                content = await reader.content()
             renewed_caller()  # A body can take minutes to arrive.
             if not content and may_be_omitted:
                 return parse(Body({}, _WRITTEN_IN[media], self))
@@ -163,6 +179,21 @@ class HttpCall(Call):
                 return await run_on_thread(self._parsed, content, media, parser)
             body = self._body_of(content, media, parser)
             return await run_on_thread(parse, body) if _is_long(body, many) else parse(body)
+
+    async def _without_large(
+        self, head: bytes, reader: Reader, media: str, parser: BodyParser[T]
+    ) -> bytes:
+        assert parser.stored is not None, "only a stored field can be large"
+        task_id = normalized(self.path.get("id", ""))
+        self.upload = RequestUpload(
+            self.service, parser.stored, _WRITTEN_IN[media], result_of=task_id
+        )
+        unread = [head]
+
+        async def read() -> bytes:
+            return unread.pop() if unread else await reader.more()
+
+        return await self.upload.rest_of(read, CONTENT_BYTES_MAX)
 
     def _parsed(self, content: bytes, media: str, parser: BodyParser[T]) -> T:
         body = self._body_of(content, media, parser)
@@ -177,13 +208,20 @@ class HttpCall(Call):
             value = _decoded(content, media, parser)
         except Undecodable as error:
             raise Problem("undecodable", str(error)) from None
+        if self.upload is not None and self.upload.ticket and isinstance(value, dict):
+            value[UPLOAD.name] = self.upload.ticket
         return Body(value, _WRITTEN_IN[media], self)
 
 
 async def exchange(request: web.Request, handler: Handler, service: Service) -> web.Response:
     """Answer *request*. Check first that the client accepts a format that we can send."""
     accepted = _accepted(header_of(request))
-    reply = await answer(handler, HttpCall(service, request))
+    call = HttpCall(service, request)
+    try:
+        reply = await answer(handler, call)
+    finally:
+        if call.upload is not None:
+            call.upload.close()
     return web.Response(
         status=reply.status,
         body=await written(reply.value, accepted),
@@ -279,12 +317,18 @@ def _media_of(request: web.Request, *, takes_lines: bool) -> str:
 class FrameCall(Call):
     """A call that arrived as a frame."""
 
-    __slots__ = ("_body", "_is_large", "outbox", "query")
+    __slots__ = ("_body", "_is_large", "_protocol", "outbox", "query")
 
     query: Mapping[str, object]
 
     def __init__(
-        self, service: Service, route: Route, called: Called, outbox: Outbox, is_large: bool
+        self,
+        service: Service,
+        route: Route,
+        called: Called,
+        outbox: Outbox,
+        is_large: bool,
+        protocol: str | None = NEWEST_PROTOCOL,
     ) -> None:
         """Separate the frame's parameters into path, query, body and headers.
 
@@ -316,9 +360,14 @@ class FrameCall(Call):
         self.query = _texts(query, errors) if query else query
         self.outbox = outbox
         self._body = members
+        self._protocol = protocol
         self._is_large = is_large
         if errors:
             raise invalid(errors)
+
+    @property
+    def is_of_older_client(self) -> bool:
+        return self._protocol != NEWEST_PROTOCOL
 
     async def parse(self, parser: BodyParser[T]) -> T:
         body = Body(self._body, _MSGPACK, self)

@@ -39,6 +39,7 @@ from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
+from quorate.gateway.server.transfers import Transfers
 from quorate.gateway.wire.ids import random_bits
 
 _log = logging.getLogger(__name__)
@@ -108,6 +109,7 @@ class Service:
     registrations: Registrations = field(init=False)
     member_views: MemberViews = field(init=False)
     recorder: Recorder = field(init=False)
+    transfers: Transfers = field(init=False)
     now: Callable[[], float] = field(init=False)  # The clock of the event loop.
 
     def __post_init__(self) -> None:
@@ -117,6 +119,7 @@ class Service:
         self.readiness = Readiness(self.replica, self.notifier)
         self.registrations = Registrations(self.replica)
         self.member_views = MemberViews(self.replica, self.authenticator.peers)
+        self.transfers = Transfers(self.replica.machine)
         self.recorder = Recorder(self.replica, self.notifier)
 
     @property

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.payloads import Payload
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.steps import StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -65,3 +66,8 @@ def _body_of(task: Task, query: GetChunk) -> StepOutcome:
         return StepOutcome(task.payload, task.spec.content_type)
     run = task.run
     return StepOutcome() if run is None else StepOutcome(run.result, run.result_content_type)
+
+
+def whole(state: State, payload: Payload | None) -> bytes:
+    """All of a payload, for `State.answer` outside a node."""
+    return b"".join([state.read(chunk) for chunk in payloads.chunks_of(payload)])

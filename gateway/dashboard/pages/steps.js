@@ -2,7 +2,7 @@
 
 import { part, read } from "../api.js";
 import { h } from "../dom.js";
-import { ago, brief, counted, duration, number, time } from "../format.js";
+import { ago, brief, bytes, counted, duration, number, time } from "../format.js";
 import { button, exception, fact, link, rowButton, status, table, taskLink } from "../parts.js";
 
 const ROWS = 25; // For each list, until the user asks for more.
@@ -154,11 +154,12 @@ function toggle(key, label, { tree: { opened }, draw }) {
 	return button([sign, h("span", label)], turn, options);
 }
 
-const outcome = ({ kind, task_id: id, until, error, result }) => [
+const outcome = ({ kind, task_id: id, until, error, result, result_bytes: size }) => [
 	id && [taskLink(id), " "],
 	until && ["sleep until ", time(until)],
 	kind === "cancel" && "the request to cancel the task",
 	error && h("span.bad", brief(error, 120)),
+	size && bytes(size),
 	result !== null && h("code.data", brief(result, 120)),
 ];
 

@@ -2,7 +2,7 @@
 
 import { get, part, read } from "../api.js";
 import { h } from "../dom.js";
-import { counted, duration, shortId, since, time } from "../format.js";
+import { bytes, counted, duration, shortId, since, time } from "../format.js";
 import { block, exception, fact, link, p, startWorker, status, table, titled } from "../parts.js";
 import { to } from "../route.js";
 import { hasLostWorkers } from "../verdicts.js";
@@ -111,9 +111,9 @@ export const task = {
 			stepsPart(tree, { draw, retryFrom: canRetry(one) && ((name) => retryFrom(one, name)) }),
 			h(
 				"div.columns",
-				block("Data", one.data),
+				valueBlock("Data", one.data, one.data_bytes),
 				one.result !== null || one.status === "completed"
-					? block("Result", one.result)
+					? valueBlock("Result", one.result, one.result_bytes)
 					: one.progress !== null &&
 							typeof one.progress !== "number" &&
 							block("Progress", one.progress),
@@ -272,4 +272,9 @@ function what(event, workers, version, reported) {
 		error && h("span.error", error),
 		error && reported && exception(reported),
 	];
+}
+
+/** The data or the result of a task. Of a large value, only the size is known. */
+function valueBlock(name, value, size) {
+	return size ? block(name, `${bytes(size)}, too large to show`, "size") : block(name, value);
 }

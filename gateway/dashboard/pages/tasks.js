@@ -3,7 +3,7 @@
 import { may } from "../access.js";
 import { read } from "../api.js";
 import { h } from "../dom.js";
-import { age, ago, brief, duration, number, since } from "../format.js";
+import { age, ago, brief, bytes, duration, number, since } from "../format.js";
 import { changeAll } from "../many.js";
 import {
 	actionButton,
@@ -228,7 +228,7 @@ function cells(task) {
 			? h("span.data", brief(task.waiting_detail, 120))
 			: task.error
 				? h("span.error", brief(task.error, 120))
-				: h("code.data", brief(task.data, 120)),
+				: h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(task.data, 120)),
 		link(["tasks"], task.queue, { queue: task.queue }),
 		task.deliveries > 1 ? number(task.deliveries) : h("span.none", task.deliveries),
 		took(task),

@@ -9,7 +9,10 @@ from quorate.gateway.resources.catalogue import CALLS, ROUTES
 
 
 def test_reads_are_the_routes_that_are_read_with_get() -> None:
-    assert {route.name for route in ROUTES if route.method == "GET"} | {"read_keys"} == READS
+    assert {route.name for route in ROUTES if route.method == "GET"} | {
+        "read_keys",
+        "task_chunk",
+    } == READS
 
 
 def test_the_client_repeats_the_calls_that_their_routes_declare_safe() -> None:

@@ -129,7 +129,8 @@ def test_the_guide_names_every_call_and_no_other() -> None:
     rows = [line.split("|")[1] for line in guide.splitlines() if line.startswith("| `")]
     named = {call for row in rows for call in re.findall(r"`([A-Z]+ /\S+)`", row)}
 
-    assert named == {f"{route.method} {route.path}" for route in ROUTES}
+    streams = {"GET /tasks/{id}/data", "GET /tasks/{id}/result"}
+    assert named == {f"{route.method} {route.path}" for route in ROUTES} | streams
 
 
 class Page(HTMLParser):

@@ -447,7 +447,7 @@ async def test_a_write_from_the_proxys_own_page_is_taken(url: str) -> None:
 
 async def test_a_body_beyond_the_limit_is_refused(url: str) -> None:
     body = io.BytesIO(bytes(BODY_BYTES_MAX + 1))
-    async with proxied(url) as http, http.post("/tasks", data=body) as answer:
+    async with proxied(url) as http, http.post("/tasks/batch", data=body) as answer:
         assert answer.status == 413
 
 

@@ -72,11 +72,10 @@ async def problem_of(answer: aiohttp.ClientResponse) -> tuple[int, str]:
         (JSON, b"{}", (422, "invalid")),
         (JSON, b'{"__proto__": {}, "type": "a", "data": 1}', (422, "invalid")),
         (JSON, b'{"": 1, "type": "a", "data": 1}', (422, "invalid")),
-        (JSON, b'{"type": "a", "data": "' + b"x" * 1_048_576 + b'"}', (413, "too_large")),
-        (JSON, b'{"type": "a", "data": [' + b"0," * 600_000 + b"0]}", (413, "too_large")),
-        (JSON, b" " * (bodies.BODY_BYTES_MAX + 1), (413, "too_large")),
-        (JSON, b'{"type": "a", "data": [' + b"[]," * 5_000_000 + b"0]}", (413, "too_large")),
-        (MSGPACK, b"\x91" * 5_000_000, (413, "too_large")),
+        (JSON, b'{"type": "a", "key": "' + b"x" * 2_100_000 + b'"}', (413, "too_large")),
+        (JSON, b" " * (bodies.BODY_BYTES_MAX + 1), (400, "undecodable")),
+        (JSON, b'{"type": "a", "meta": [' + b"[]," * 5_000_000 + b"0]}", (413, "too_large")),
+        (MSGPACK, b"\x91" * 5_000_000, (400, "undecodable")),
         (MSGPACK, b"", (400, "undecodable")),
         (MSGPACK, b"\xc1", (400, "undecodable")),
         (MSGPACK, b"\x91" * 5_000, (400, "undecodable")),
@@ -111,12 +110,15 @@ async def test_a_content_type_is_read_as_the_rfc_writes_it(
 
 
 @pytest.mark.usefixtures("healthy")
-async def test_a_body_without_an_end_is_cut_off(http: aiohttp.ClientSession) -> None:
+@pytest.mark.parametrize("path", ["/tasks", "/tasks/batch"])
+async def test_a_body_without_an_end_is_cut_off(http, monkeypatch, path) -> None:
+    monkeypatch.setattr(bodies, "STREAMED_BYTES_MAX", 20 << 20)
+
     async def endless() -> AsyncIterator[bytes]:
         for _ in range(1_000):
             yield b" " * 65_536
 
-    async with http.post("/tasks", data=endless(), headers={"Content-Type": JSON}) as answer:
+    async with http.post(path, data=endless(), headers={"Content-Type": JSON}) as answer:
         assert await problem_of(answer) == (413, "too_large")
 
 

@@ -1,0 +1,128 @@
+"""Sends and fetches data and results over 1 MiB in chunks. Each chunk may go to another node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Literal
+
+import msgpack
+
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.payloads import CHUNK_BYTES, LARGE_BYTES_MAX
+from quorate.gateway.client.errors import RequestRefused, refusal
+from quorate.gateway.wire.encoding import Format, decode, decode_stored
+from quorate.gateway.wire.ids import new_id
+from quorate.gateway.wire.values import simplified
+
+if TYPE_CHECKING:
+    from quorate.gateway.client.failover import Caller
+
+Body = Mapping[str, Any]
+
+CALLS = frozenset({"submit", "submit_batch", "complete", "add_steps"})  # They can name uploads.
+_UNSUPPORTED = frozenset({"not_found", "upgrade_pending"})
+
+
+class Uploads:
+    """The uploads for one call."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+        self._ids: list[str] = []
+
+    async def replaced(self, name: str, body: Body) -> Body:
+        """Upload the large values in the *body* of a call, and return a body that names them.
+
+        Raises:
+            ValueError: a value is too large even for that.
+            QuorateError: as `Caller.call`.
+        """
+        if name == "submit_batch":
+            return {**body, "tasks": [await self._of(each, "data") for each in body["tasks"]]}
+        if name == "add_steps":
+            steps = [
+                {**each, "task": await self._of(each["task"], "data")} if "task" in each else each
+                for each in body["steps"]
+            ]
+            return {**body, "steps": steps}
+        return await self._of(body, "result" if name == "complete" else "data")
+
+    async def send(self, packed: bytes, *, result_of: str | None) -> str:
+        """Upload a valid value, and return what names it."""
+        upload = {"id": new_id(), "result_of": result_of}
+        self._ids.append(str(upload["id"]))
+        try:
+            async with self._caller.transfers:
+                for number, start in enumerate(range(0, len(packed), CHUNK_BYTES)):
+                    chunk = {"number": number, "content": packed[start : start + CHUNK_BYTES]}
+                    answer = await self._caller.call("add_chunk", upload | chunk)
+        except RequestRefused as error:
+            if error.code not in _UNSUPPORTED:
+                raise
+            limit = f"the limit is {PAYLOAD_BYTES_MAX:,} until the cluster is upgraded"
+            detail = f"{'result' if result_of else 'data'} has {len(packed):,} bytes, {limit}"
+            raise refusal(413, {"code": "too_large", "detail": detail}) from None
+        return str(answer.value["upload"])
+
+    async def drop(self) -> None:
+        """Free the space of the uploads that no task has taken. If that fails, they expire."""
+        with suppress(QuorateError):
+            for each in self._ids:
+                await self._caller.call("drop_upload", {"id": each}, patience_seconds=0)
+
+    async def _of(self, body: Body, member: str) -> Body:
+        packed = msgpack.packb(body.get(member), default=simplified)
+        if len(packed) <= PAYLOAD_BYTES_MAX:
+            return body
+        if len(packed) > LARGE_BYTES_MAX:
+            raise ValueError(
+                f"{member} has {len(packed):,} bytes, the limit is {LARGE_BYTES_MAX:,}"
+            )
+        await asyncio.to_thread(_decoded, packed, Format.MSGPACK)  # Nodes do not check chunks.
+        upload = await self.send(packed, result_of=body["id"] if member == "result" else None)
+        return {**body, member: None, "upload": upload}
+
+
+@asynccontextmanager
+async def uploaded(caller: Caller, name: str, body: Body) -> AsyncIterator[Body]:
+    """`Uploads.replaced`, for a call within the context. Unused uploads are dropped."""
+    uploads = Uploads(caller)
+    try:
+        yield await uploads.replaced(name, body)
+    except (RequestRefused, ValueError):
+        await uploads.drop()
+        raise
+    await uploads.drop()
+
+
+async def download(
+    caller: Caller, task_id: str, of: Literal["data", "result"], step: str | None = None
+) -> Any:
+    """Fetch the data or the result of a task, or the result of one of its steps."""
+    async with caller.transfers:
+        return await _download(caller, {"id": task_id, "of": of, "step": step})
+
+
+async def _download(caller: Caller, body: Body) -> Any:
+    first = await caller.call("task_chunk", {**body, "number": 0})
+    extras = {"consistency": "stale", "min_index": first.index}
+    chunks = [first.value["content"]]
+    for number in range(1, first.value["chunks"]):
+        chunk = (await caller.call("task_chunk", {**body, "number": number}, extras=extras)).value
+        if chunk["digest"] != first.value["digest"]:
+            detail = f"the {body['of']} of task {body['id']} was replaced while it was read"
+            raise refusal(404, {"code": "task_unknown", "detail": detail})
+        chunks.append(chunk["content"])
+    return await asyncio.to_thread(lambda: _decoded(b"".join(chunks), first.value["content_type"]))
+
+
+def _decoded(content: bytes, content_type: str) -> object:
+    try:
+        if content_type == Format.MSGPACK:  # `decode` lets other threads run meanwhile.
+            return decode(content, Format.MSGPACK, around=-1)
+        return decode_stored(content, content_type)
+    except ValueError as error:
+        raise refusal(400, {"code": "undecodable", "detail": str(error)}) from None

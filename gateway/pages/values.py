@@ -1,0 +1,105 @@
+"""`GET /tasks/{id}/data` and `/result`: one value of any size, as a stream."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from functools import partial
+
+from aiohttp import web
+
+from quorate.cluster.errors import QuorateError
+from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.resources.uploads import READERS, STEP, read_chunk
+from quorate.gateway.schema import queries
+from quorate.gateway.schema.fields import Shape
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.resource import OWN_QUEUES, stream
+from quorate.gateway.server import streams
+from quorate.gateway.server.calls import HttpCall, header_of, weight
+from quorate.gateway.server.service import Service
+from quorate.gateway.wire.copiers import MsgpackToJson
+from quorate.gateway.wire.encoding import Format, Undecodable
+
+_OF_DATA = queries.query_shape(*queries.FRESHNESS)
+_OF_RESULT = queries.query_shape(STEP, *queries.FRESHNESS)
+_PROBLEMS = (
+    "task_unknown",
+    "result_unknown",
+    "overloaded",
+    "no_quorum",
+    "not_caught_up",
+    "body_unavailable",
+)
+_declared = partial(
+    stream, media=Format.JSON.value, roles=READERS, scope=OWN_QUEUES, problems=_PROBLEMS
+)
+
+_log = logging.getLogger(__name__)
+
+
+@_declared("/tasks/{id}/data", query=_OF_DATA)
+async def task_data(request: web.Request, service: Service) -> web.StreamResponse:
+    """Get the data of a task, even if it is large."""
+    return await _answer(request, service, _OF_DATA)
+
+
+@_declared("/tasks/{id}/result", query=_OF_RESULT)
+async def task_result(request: web.Request, service: Service) -> web.StreamResponse:
+    """Get the result of a task or of one of its steps, even if it is large."""
+    return await _answer(request, service, _OF_RESULT)
+
+
+async def _answer(request: web.Request, service: Service, shape: Shape) -> web.StreamResponse:
+    members = shape.parse(HttpCall(service, request).query)
+    task_id, reading = TASK_ID.read(request.match_info["id"]), queries.reading_of(members)
+    query = GetChunk(task_id, 0, shape is _OF_RESULT, members.get(STEP, None))
+    with service.transfers.responses.taken():
+        answered = await read_chunk(service, query, reading)
+        response = web.StreamResponse(headers=read_headers(answered, reading))
+        response.content_type = _media_for(request, answered.value)
+        await response.prepare(request)
+        try:
+            if request.method != "HEAD":
+                await _send(request, response, service, query, answered.value)
+        except (Problem, QuorateError, Undecodable, ConnectionError) as error:
+            _log.info("a value of task %s was not sent completely: %s", task_id, error)
+            if request.transport is not None:
+                request.transport.abort()  # A part must not look like the whole.
+    return response
+
+
+def _media_for(request: web.Request, chunk: Chunk) -> str:
+    """JSON is never converted, because msgpack needs the length of a list before its items."""
+    if chunk.content_type != Format.MSGPACK:
+        return chunk.content_type or Format.JSON.value
+    return max(Format, key=partial(weight, header_of(request))).value
+
+
+async def _send(
+    request: web.Request,
+    response: web.StreamResponse,
+    service: Service,
+    query: GetChunk,
+    first: Chunk,
+) -> None:
+    numbers = iter(range(first.chunks))
+
+    async def read() -> bytes:
+        number, chunk = next(numbers, None), first
+        if number is None:
+            return b""
+        if number:
+            chunk = (await read_chunk(service, replace(query, number=number), queries.STALE)).value
+        if service.is_stopping or chunk.digest != first.digest:
+            raise ConnectionResetError("the node is stopping, or the value was replaced")
+        return chunk.content or b""
+
+    write = partial(streams.send, request, response)
+    if first.content_type == Format.MSGPACK and response.content_type == Format.JSON:
+        await MsgpackToJson(read, write, service.transfers.parsing.pause).copy()
+    else:
+        while content := await read():
+            await write(content)

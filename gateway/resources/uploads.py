@@ -1,0 +1,150 @@
+"""Large data and results in chunks, over `/connect`. Over HTTP, they are streams instead."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict, cast
+
+from prometheus_client.core import Metric
+
+from quorate.cluster.results import Answered
+from quorate.cluster.state_machine.payloads import CHUNK_BYTES, CHUNKS_MAX, LARGE_FROM
+from quorate.cluster.state_machine.records.uploads import Uploads
+from quorate.cluster.state_machine.tasks.uploads import disk_bytes
+from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
+from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
+from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.roles import READ, SUBMIT, WORK
+from quorate.gateway.resources.step_pages import check_step_name
+from quorate.gateway.resources.tasks import TASK_ID
+from quorate.gateway.schema import field_types, metrics, queries, tickets
+from quorate.gateway.schema.fields import Field, Members, Shape
+from quorate.gateway.schema.outcomes import known, read_headers, succeeded, write_headers
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.schema.queries import Reading
+from quorate.gateway.schema.resource import CALL, OWN_QUEUES, Feature, Resource, members_of
+from quorate.gateway.schema.responses import Count, Reply, SuccessResponse
+from quorate.gateway.schema.retry_safety import RetrySafety
+from quorate.gateway.server.calls import Call
+from quorate.gateway.server.service import Service
+from quorate.gateway.server.uploads import commit_chunk, owner
+
+resource = Resource("/tasks", key=TASK_ID)
+READERS = READ + SUBMIT + WORK
+_LARGE = Feature("values over 1 MiB", LARGE_FROM)
+
+
+def _content(value: object) -> bytes:
+    if isinstance(value, bytes) and 0 < len(value) <= CHUNK_BYTES:
+        return value
+    given = f"{len(value):,}" if isinstance(value, bytes) else field_types.shown(value)
+    raise field_types.refused(f"must be 1 to {CHUNK_BYTES:,} bytes, not {given}")
+
+
+_check_number = field_types.integer(0, CHUNKS_MAX - 1)
+ID = Field("id", field_types.uuid, "The upload's id, which its sender chooses.", is_required=True)
+NUMBER = Field("number", _check_number, "The chunk's position, from 0.", is_required=True)
+CONTENT = Field("content", field_types.Check(_content, {}), "The next bytes.", is_required=True)
+RESULT_OF = Field("result_of", field_types.or_null(field_types.uuid), "The task, for a result.")
+OF = Field(
+    "of", field_types.one_of({"data": False, "result": True}), "What to read.", is_required=True
+)
+WANTED = Field(
+    "number", field_types.integer_text(_check_number), NUMBER.description, is_required=True
+)
+STEP = Field("step", check_step_name, "Read the result of this step, and not that of the task.")
+
+
+class UploadResponse(TypedDict):
+    upload: Annotated[str, "Names the upload up to this chunk."]
+    size: Count
+
+
+class ChunkResponse(TypedDict):
+    content: object
+    chunks: Count
+    size: Count
+    digest: str
+    content_type: str | None
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=SUBMIT + WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("NewChunk", ID, NUMBER, CONTENT, RESULT_OF)),
+    since=_LARGE,
+)
+async def add_chunk(call: Call, body: Members) -> Reply[UploadResponse]:
+    """Add the next chunk to an upload."""
+    if body[RESULT_OF] is not None and (caller := current_caller()) is not None:
+        caller.check_roles(WORK)  # No quota limits a result.
+    command = AddChunk(owner(), body[ID], body[NUMBER], body[CONTENT], body[RESULT_OF])
+    committed = await commit_chunk(call.service, command)
+    size, digest = committed.reply
+    return Reply(
+        {"upload": tickets.written(body[ID], digest), "size": size},
+        headers=write_headers(committed),
+    )
+
+
+@resource.route(
+    CALL,
+    "",
+    roles=SUBMIT + WORK,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    body=members_of(Shape("DroppedUpload", ID)),
+    since=_LARGE,
+)
+async def drop_upload(call: Call, body: Members) -> Reply[SuccessResponse]:
+    """Remove an upload that no task has taken."""
+    return succeeded(await call.service.propose(DropUpload(owner(), body[ID])))
+
+
+@resource.route(
+    CALL,
+    "/{id}",
+    roles=READERS,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.ALWAYS,
+    query=queries.query_of(lambda members: members, OF, WANTED, STEP, *queries.FRESHNESS),
+)
+async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkResponse]:
+    """Get one chunk of a task's data or result."""
+    wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
+    answered = await read_chunk(call.service, wanted, queries.reading_of(query))
+    chunk = answered.value
+    shown: ChunkResponse = {
+        "content": chunk.content,
+        "chunks": chunk.chunks,
+        "size": chunk.size,
+        "digest": chunk.digest.hex(),
+        "content_type": chunk.content_type,
+    }
+    return Reply(shown, headers=read_headers(answered))
+
+
+async def read_chunk(service: Service, query: GetChunk, reading: Reading) -> Answered[Chunk]:
+    """Read a chunk when it is its turn.
+
+    Raises:
+        Problem: 404 if there is no such task, result or chunk.
+    """
+    # A reader that waits for the leader or for an index must not hold up the others.
+    await service.replica.wait_readable(*reading, service.timeout_seconds)
+    async with service.transfers.reading.turn():
+        answered = await service.read(query, queries.STALE)
+    chunk = known(answered.value, "task", query.task_id, {})
+    if chunk.content is None:
+        step = "" if query.step is None else f"step {query.step!r} of "
+        what = f"chunk {query.number}" if chunk.chunks else "result"
+        raise Problem("result_unknown", f"{step}task {query.task_id} has no {what}")
+    return cast("Answered[Chunk]", answered)
+
+
+@resource.metrics
+def _metrics(service: Service) -> list[Metric]:
+    size = sum(map(disk_bytes, service.replica.machine.state.of(Uploads)))
+    return [metrics.gauge("upload_bytes", "Size of the uploads that no task has taken yet.", size)]
