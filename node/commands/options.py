@@ -86,7 +86,7 @@ def json_value(data: str | None) -> Any:
         # Restore the original bytes, so that invalid UTF-8 is reported by the decoder.
         return decode(data.encode(errors="surrogateescape"), Format.JSON)
     except Undecodable as error:
-        quoted = json.dumps(data, ensure_ascii=False)
+        quoted = json.dumps(data[:200], ensure_ascii=False)
         hint = f"; a string needs its own quotes: {quoted!r}" if data[:1].isalnum() else ""
         raise click.BadParameter(f"{error}{hint}", param_hint="JSON") from None
 

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX, SIGNAL_PREFIX, StepKind
+from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import TaskEnded
 from quorate.gateway.client.failover import Object
@@ -173,6 +174,7 @@ class _Selection:
             return _BEGUN
         try:
             self._machine.answer(GetTask(task.id))
+            self._machine.state.answer(whole, task.payload, {})
         except StorageDamaged:
             return _DAMAGED
         return "new" if all(self._exists[each] for each in _dependencies(task)) else _DEPENDANT
@@ -216,4 +218,5 @@ def _submission(machine: StateMachine, task: Task) -> Object:
     exact = {"argument": task.spec.argument, "depends_on": _dependencies(task) or None}
     shown = dict(shown_task(view)) | exact
     options = {name: shown[name] for name in _COPIED if shown.get(name) is not None}
-    return options | {"data": decode_stored(view.payload, view.content_type)}
+    payload = machine.state.answer(whole, task.payload, {})
+    return options | {"data": decode_stored(payload, view.content_type)}

@@ -5,6 +5,7 @@ The tasks of a file are submitted in batches, with one request for each batch.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import IO, TYPE_CHECKING, Any
@@ -82,6 +83,7 @@ def submit(
 ) -> int:
     """Submit a task of type TYPE with JSON as its data, and print its id.
 
+    If JSON is '-', read it from standard input.
     With --batch, submit all tasks in a file, and print their ids in the same order.
 
     \b
@@ -102,6 +104,8 @@ def submit(
         return _submit_all(batches(tasks), url, patience, wants_json=wants_json)
     if type_ is None:
         raise click.UsageError("give a task TYPE or --batch FILE")
+    if data == "-":
+        data = sys.stdin.buffer.read().decode(errors="surrogateescape")
     body = Submission(type_, json_value(data), **chosen).body()
     if modules:
         with _application(modules) as application:
@@ -116,13 +120,18 @@ def _submit_one(
     body: Object, url: str, patience: float, *, waits: bool, timeout: float | None, wants_json: bool
 ) -> int:
     async def work(client: Client) -> int:
-        task = await client.call("submit", body)
+        try:
+            task = await client.call("submit", body)
+        except ValueError as error:  # The client itself refuses oversized values.
+            raise click.ClickException(str(error)) from None
         if task.get("duplicate") and not wants_json:
             echo("No new task was submitted, because this one already exists.", err=True)
         if not waits:
             echo(as_json(task) if wants_json else task["id"])
             return 0
         task = await finished(client, task["id"], timeout=timeout)
+        if "result_bytes" in task:
+            task["result"] = await client.result(task["id"])
         return _show_end(task, wants_json=wants_json)
 
     return with_client(url, patience, work)

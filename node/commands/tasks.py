@@ -14,7 +14,7 @@ from quorate.gateway.client.failover import Object
 from quorate.node.commands.calls import with_client
 from quorate.node.commands.filters import filter_options
 from quorate.node.commands.options import client_options
-from quorate.node.commands.output import print_object, print_table
+from quorate.node.commands.output import as_json, print_object, print_table
 from quorate.node.commands.waiting import finished, wait_options
 from quorate.node.commands.workflows import print_steps, print_tree
 from quorate.node.terminal import echo
@@ -38,6 +38,8 @@ EVENT_COLUMNS = ("time", "kind", "status", "worker_id", "lease_token", "attempt"
     is_flag=True,
     help="Show the task's descendants and dependencies instead.",
 )
+@click.option("--data", "wants_data", is_flag=True, help="Print only its data, of any size.")
+@click.option("--result", "wants_result", is_flag=True, help="Print only its result, of any size.")
 @client_options
 def show_task(
     *,
@@ -47,13 +49,15 @@ def show_task(
     wants_events: bool,
     wants_steps: bool,
     wants_tree: bool,
+    wants_data: bool,
+    wants_result: bool,
     url: str,
     patience: float,
     wants_json: bool,
 ) -> int:
     """Show the task with this ID: its status, result, settings, exceptions and logs."""
-    if wants_events + wants_steps + wants_tree > 1:
-        raise click.UsageError("give only one of --events, --steps and --tree")
+    if wants_events + wants_steps + wants_tree + wants_data + wants_result > 1:
+        raise click.UsageError("give only one of --events, --steps, --tree, --data and --result")
 
     async def work(client: Client) -> int:
         if waits or wait_timeout is not None:
@@ -64,6 +68,8 @@ def show_task(
             events = await client.task_events(task_id)
             least = ("lease_token", "worker_id", "error")
             print_table(events, EVENT_COLUMNS, least_first=least, wants_json=wants_json)
+        elif wants_data or wants_result:
+            echo(as_json(await (client.data(task_id) if wants_data else client.result(task_id))))
         elif wants_steps or wants_tree:
             await (print_steps if wants_steps else print_tree)(client, task, wants_json=wants_json)
         else:

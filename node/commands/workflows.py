@@ -85,7 +85,11 @@ async def _below(client: Client, task: Object, depth: int) -> AsyncIterator[Obje
         some = steps[start : start + LOOKUPS_MAX]
         found = await asyncio.gather(*(task_if_known(client, step["task_id"]) for step in some))
         for step, other in zip(some, found, strict=True):
-            kept = {name: step[name] for name in ("status", "result", "error")}
+            kept: Object = {
+                name: step[name]
+                for name in ("status", "result", "result_bytes", "error")
+                if name in step
+            }
             yield {"id": step["task_id"], **(other or kept), "depth": depth, "step": step["name"]}
             if other is not None and other["parent"] == task["id"]:
                 async for row in _below(client, other, depth + 1):
@@ -102,6 +106,8 @@ def _detail_of(row: Object) -> str:
     """What a step or a task waits for, or the start of what it has ended with."""
     if row.get("until"):
         return f"until {row['until']}"
+    if "result_bytes" in row:
+        return f"{row['result_bytes']:,} bytes"
     if row["status"] == "completed":
         text = "" if row["result"] is None else as_json(row["result"])
     else:

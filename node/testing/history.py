@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.searches.queries import task_view
+from quorate.cluster.state_machine.uploads.queries import whole
 from quorate.gateway.client.errors import TaskFailed
 from quorate.gateway.resources.task_responses import shown_task
 from quorate.gateway.wire.encoding import Format, written
@@ -154,6 +155,12 @@ class History:
         return TaskFailed(await self._fields(task))
 
     async def _fields(self, task: Task) -> Mapping[str, Any]:
-        response = shown_task(self._machine.state.answer(task_view, task, {}))
+        answer = self._machine.state.answer
+        view = answer(task_view, task, {})
+        if view.payload_bytes:
+            view = view._replace(payload=answer(whole, task.payload, {}), payload_bytes=None)
+        if view.result_bytes and task.run is not None:
+            view = view._replace(result=answer(whole, task.run.result, {}), result_bytes=None)
+        response = shown_task(view)
         fields: Mapping[str, Any] = msgpack.unpackb(await written(response, Format.MSGPACK))
         return fields

@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any, cast
 
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.node.worker.context import Context
 from quorate.node.worker.outcomes import (
     Completed,
@@ -81,7 +83,11 @@ async def on_loop(enter: Enter, call: Callable[[], Awaitable[Any]], context: Con
                 if context.cancelled.reason is not None:
                     raise
                 raise HandlerCancelledError(_NOT_STOPPED) from error
-            return _completed(result)
+            try:
+                return _completed(result, PAYLOAD_BYTES_MAX)
+            except UnreportableError:  # It may be large, and then takes long to copy.
+                pass
+            return await asyncio.to_thread(_completed, result)
     except (SystemExit, KeyboardInterrupt) as error:  # Middleware has raised it.
         raise exited(error) from error
 
@@ -146,10 +152,10 @@ def _blocking(enter: Enter, call: Callable[[], Any]) -> Returned | Unfinished:
         return _completed(result)
 
 
-def _completed(result: Any) -> Returned:
+def _completed(result: Any, bytes_max: int = LARGE_BYTES_MAX) -> Returned:
     if type(result) is Suspended:
         return result
     try:
-        return Completed(*kept_with_size(result))
+        return Completed(*kept_with_size(result, bytes_max))
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         raise UnreportableError(error) from None

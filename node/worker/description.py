@@ -23,6 +23,7 @@ class Description:
     code_version: str | None = None
     options: Mapping[str, Object] | None = None  # Options by task type.
     has_child_processes: bool = False  # Whether all handlers run in child processes.
+    takes_large: bool = False  # Whether the worker fetches data over 1 MiB.
     lease_ahead: bool = True  # Whether to prefetch tasks. This is not sent with the registration.
 
     def registration(self, worker_id: str) -> Object:
@@ -40,6 +41,8 @@ class Description:
             body["code_version"] = self.code_version
         if self.options is not None:
             body["options"] = self.options
+        if self.takes_large:
+            body["large"] = True
         if self.has_child_processes:
             body[CHILD_PROCESSES] = True
         return body

@@ -16,6 +16,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, NoReturn, Protocol
 
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.client.current_run import current_run
 from quorate.gateway.client.middleware import Middleware, entered
 from quorate.gateway.schema import timestamps
@@ -24,12 +25,14 @@ from quorate.node.worker.context import (
     NO_PROGRESS,
     Cancellation,
     Context,
+    NotStarted,
     Progress,
     StopReason,
     ignore,
 )
 from quorate.node.worker.exceptions import RaisedInProcess, frames_of_handler
 from quorate.node.worker.kept_logs import keep_logs
+from quorate.node.worker.large_values import LargeValues
 from quorate.node.worker.outcomes import (
     CANCELLED,
     STOPPED,
@@ -94,6 +97,7 @@ class HandlerRun:
         variables: contextvars.Context | None = None,
         output: RunOutput | None = None,
         steps: WorkerSteps | None = None,
+        large: LargeValues | None = None,
     ) -> None:
         """The run gets its own copy of the context *variables*, by default of the current ones."""
         self._handler = handler
@@ -103,6 +107,7 @@ class HandlerRun:
         self._middleware = middleware
         self._output = output
         self._steps = steps
+        self._large = large
         self._variables_before = contextvars.copy_context() if variables is None else variables
         self._variables = self._variables_before.copy()
         self._variables_of_call: contextvars.Context | None = None
@@ -121,13 +126,29 @@ class HandlerRun:
         if context.cancelled.reason is not None:
             self._listener.on_outcome(context.lease_token, STOPPED)
             return
+        if "data_bytes" in self._lease and self._large is not None and self._work is None:
+            self._work = self._large.fetch_data(context.task_id)
+            self._work.add_done_callback(self._on_data)
+            return
         enter = partial(entered, self._middleware, context)
         if handler.in_process or handler.is_async:
             work = on_loop(enter, self._call, context)
             self._follow(self._loop.create_task(work, context=self._variables))
         else:
             name = f"{handler.name} {context.task_id}"
-            self._follow(on_thread(enter, self._call_on_thread, self._variables, name=name))
+            try:
+                self._follow(on_thread(enter, self._call_on_thread, self._variables, name=name))
+            except RuntimeError as reason:  # No thread could be started.
+                self._end_with(Failed(f"the handler could not be started: {reason}"))
+
+    def _on_data(self, fetching: asyncio.Future[Any]) -> None:
+        if fetching.cancelled():
+            self._end_with(STOPPED)
+        elif (error := fetching.exception()) is not None:
+            self._end_with(self._failure(NotStarted(f"the data could not be fetched: {error}")))
+        else:
+            self._lease = {**self._lease, "data": fetching.result()}
+            self.start()
 
     def stop(self, reason: StopReason = "cancelled") -> None:
         """Ask the handler to stop. The listener still gets its outcome.
@@ -244,6 +265,20 @@ class HandlerRun:
             outcome = STOPPED if is_partial else result
             if self.context.parent is not None and isinstance(outcome, Completed):
                 outcome = self._for_parent(outcome)
+        if isinstance(outcome, Completed) and outcome.size > PAYLOAD_BYTES_MAX and self._large:
+            self._work = self._large.upload_result(self.context.task_id, outcome.result)
+            self._work.add_done_callback(self._on_uploaded)
+        else:
+            self._end_with(outcome)
+
+    def _on_uploaded(self, uploading: asyncio.Future[Any]) -> None:
+        if uploading.cancelled():
+            self._end_with(STOPPED)
+        else:
+            error = uploading.exception()
+            self._end_with(uploading.result() if error is None else self._failure(error))
+
+    def _end_with(self, outcome: Outcome) -> None:
         # Break the reference cycles, which would keep the task's data in memory.
         self.context.source = _ENDED
         if self._link is not None:

@@ -55,7 +55,7 @@ from quorate.node.worker.steps.process_link import Answers, ProcessLink
 from quorate.node.worker.tasks import Handler
 from quorate.node.worker.traces import continued
 
-MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
+MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 _CHUNK_BYTES = 256 * 1024
 
 log = logging.getLogger(__name__)

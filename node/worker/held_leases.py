@@ -386,6 +386,8 @@ class HeldLeases:
             name, body["progress"] = "progress", held.progress[0]
         elif isinstance(outcome, Completed):
             name, body["result"] = "complete", outcome.result
+            if outcome.upload is not None:
+                body["upload"] = outcome.upload
         elif isinstance(outcome, Suspended):
             name = outcome.call
             body |= outcome.fields

@@ -36,6 +36,7 @@ class Completed:
     result: Any
     # The result's serialized size in bytes; 0 for None and for integers.
     size: int = field(default=0, compare=False)
+    upload: str | None = None  # Replaces a large result, once that is in the cluster.
 
 
 @dataclass(frozen=True, slots=True)

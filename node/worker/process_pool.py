@@ -34,7 +34,7 @@ from quorate.node.worker.steps.link import RunLink
 from quorate.node.worker.steps.process_link import Relay
 from quorate.node.worker.tasks import Handler
 
-MESSAGE_BYTES_MAX = 64 << 20  # Far more than the largest task needs.
+MESSAGE_BYTES_MAX = 256 << 20  # The largest JSON grows to 144 MiB as msgpack.
 END_SECONDS = 2.0  # How long an idle process may take to exit, including its modules' cleanup.
 # The share of a task's timeout that the start of a process may use. After a longer start, the task
 # returns to its queue, and gets its whole timeout with its next lease.

@@ -299,6 +299,8 @@ class Session:
         if lists_leases:
             body["lease_tokens"] = self.tokens
             body["steps"] = True  # The node that took the registration may have been too old.
+            if self._description.takes_large:
+                body["large"] = True
         if self._ahead.wanted:
             body["ahead"] = dict(self._ahead.wanted)
         self.calls.ask("offer", body, after_seconds=after_seconds)

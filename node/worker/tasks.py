@@ -66,21 +66,21 @@ def kept(value: Any) -> Any:
     return kept_with_size(value)[0]
 
 
-def kept_with_size(value: Any) -> tuple[Any, int]:
+def kept_with_size(value: Any, bytes_max: int = PAYLOAD_BYTES_MAX) -> tuple[Any, int]:
     """Like `kept`, but also return the serialized size in bytes (0 for None and for integers)."""
     if value is None or (type(value) is int and INTEGER_MIN <= value <= INTEGER_MAX):
         return value, 0
     try:
-        return _copied(value)
+        return _copied(value, bytes_max)
     # The value may have keys that are not strings, such as numbers. Convert them and try again.
     except Undecodable:
-        return _copied(plain(value))
+        return _copied(plain(value), bytes_max)
 
 
-def _copied(value: Any) -> tuple[Any, int]:
+def _copied(value: Any, bytes_max: int) -> tuple[Any, int]:
     packed = msgpack.packb(value, default=simplified)
-    if len(packed) > PAYLOAD_BYTES_MAX:
-        raise ValueError(f"the value has {len(packed):,} bytes, the limit is {PAYLOAD_BYTES_MAX:,}")
+    if len(packed) > bytes_max:
+        raise ValueError(f"the value has {len(packed):,} bytes, the limit is {bytes_max:,}")
     # The message to the cluster nests the value one level deeper, so leave room for that level.
     return decode(packed, Format.MSGPACK, around=-1), len(packed)
 

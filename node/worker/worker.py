@@ -31,6 +31,7 @@ from quorate.node.worker.declared import limits_in
 from quorate.node.worker.description import Description
 from quorate.node.worker.executor import HandlerRun
 from quorate.node.worker.handlers import by_type, on_thread
+from quorate.node.worker.large_values import LargeValues, has_large_results, without_steps
 from quorate.node.worker.middleware import RunMiddleware, checked
 from quorate.node.worker.missing_limits import create_missing
 from quorate.node.worker.open_resources import Resources, WorkerResources
@@ -203,11 +204,13 @@ class TaskWorker(SessionDriver):
     async def _work(self) -> None:
         keeps_logs = self._settings.keep_logs
         self._output = OutputSender(self._urls, self._credentials, keeps_logs=keeps_logs)
-        self._steps = WorkerSteps(self._link.call, Shared(self._loop, self._settings.replay))
+        self._large = LargeValues(self._urls, self._credentials, self._link.call)
+        self._steps = WorkerSteps(self._large.call, Shared(self._loop, self._settings.replay))
         await super()._work()
 
     async def _close_runs(self) -> None:
         await asyncio.gather(*(run.abandon() for run in list(self._runs.values())))
+        await self._large.close()
         await self._output.close()
         await self._processes.close()
 
@@ -275,6 +278,8 @@ class TaskWorker(SessionDriver):
             error = f"worker {self._settings.name} has no handler for type {lease['type']!r}"
             self.on_outcome(token, Failed(error, started=False))
             return
+        if lease.get("steps") and has_large_results(lease["steps"]):
+            lease = without_steps(lease)
         run = self._runs[token] = HandlerRun(  # Keyword arguments would be slower.
             handler,
             lease,
@@ -285,13 +290,9 @@ class TaskWorker(SessionDriver):
             self._variables,
             RunOutput(self._output, lease["id"], token, lease.get("steps")),
             self._steps,
+            self._large,
         )
-        try:
-            run.start()
-        # No thread could be started. Fail the attempt, so that the worker does not hold a lease for
-        # a task that is not running.
-        except RuntimeError as reason:
-            self.on_outcome(token, Failed(f"the handler could not be started: {reason}"))
+        run.start()
 
 
 def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings) -> Description:
@@ -304,5 +305,6 @@ def _describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSetting
         code_version=settings.code_version,
         options=options_of(handlers),
         has_child_processes=all(each.in_process for each in handlers.values()),
+        takes_large=True,
         lease_ahead=settings.lease_ahead,
     )

@@ -156,6 +156,10 @@ class QuorateBackend(BaseTaskBackend):
         """
         try:
             stored = self.client.task(result_id)
+            if "data_bytes" in stored:
+                stored["data"] = self.client.data(result_id)
+            if "result_bytes" in stored:
+                stored["result"] = self.client.result(result_id)
             runs = self._runs(stored)
         except TaskUnknown as error:
             raise TaskResultDoesNotExist(error.detail) from None

@@ -85,6 +85,8 @@ async def check_refusals(client, handle, token):
     ):
         with pytest.raises(RequestRefused, match="upgrade_pending"):
             await request()
+    with pytest.raises(RequestRefused, match="limit is 1,048,576 until the cluster is upgraded"):
+        await client.submit("t", bytes(1 << 20))
 
 
 @NEWEST_RELEASE_FIRST
@@ -92,7 +94,7 @@ async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_be
     start_cluster, released_root
 ):
     cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    session = {"steps": True, "options": {"t": {"notify": {"type": "hook"}}}}
+    session = {"steps": True, "large": True, "options": {"t": {"notify": {"type": "hook"}}}}
     async with Client(cluster.urls) as client:
         oldest = (await client.register(**session))["worker_id"]
         handle = await client.submit("t")
@@ -103,12 +105,15 @@ async def test_workflows_wait_for_the_upgrade_and_then_reach_the_workers_from_be
         cluster.programs["node1"] = QUORATE
         await cluster.start_node("node1")
         await client.register(**session)
-        await client.call("lease", {"id": oldest, "steps": True})
+        await client.call("lease", {"id": oldest, "steps": True, "large": True})
         await check_refusals(client, handle, token)
         await client.call("upgrade_cluster")
 
         async def all_run_steps():
-            return [worker["steps"] for worker in await client.workers()] == [True, True]
+            return [each["steps"] and each["large"] for each in await client.workers()] == [
+                True,
+                True,
+            ]
 
         await wait_until(all_run_steps, what="the workers to run steps", timeout_seconds=30)
         await client.suspend(handle.id, token, [[]])

@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any
 
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.node.worker.actions import Object
 from quorate.node.worker.outcomes import Completed, UnreportableError, exited, failure
 from quorate.node.worker.steps.kinds import Single
@@ -131,7 +133,9 @@ def _wrapped(step: Single) -> Ended | Awaitable[Any]:
 
 def _completed(step: Single, result: Any) -> Ended:
     try:
-        copy, size = kept_with_size(result)
+        copy, size = kept_with_size(
+            result, LARGE_BYTES_MAX if step.kind == "task" else PAYLOAD_BYTES_MAX
+        )
         step.returns.read(copy)  # Once it is saved, no replay could get past it.
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         return UnreportableError(error)

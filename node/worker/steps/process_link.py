@@ -17,6 +17,7 @@ from typing import Any
 
 import msgpack
 
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.node.worker.actions import Object, OnAnswer
 from quorate.node.worker.context import Context
 from quorate.node.worker.steps.leased import LeasedWorkflow
@@ -69,7 +70,7 @@ class Answers:
         self._socket = socket.socket(fileno=descriptor)
         self._socket.set_inheritable(False)
         self._replays = replays
-        self._unpacker = msgpack.Unpacker()
+        self._unpacker = msgpack.Unpacker(max_buffer_size=4 * LARGE_BYTES_MAX)
 
     @cached_property
     def shared(self) -> Shared:

@@ -11,6 +11,7 @@ from functools import cached_property
 from types import FunctionType
 from typing import Any, NoReturn
 
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.cluster.state_machine.step_values import DEPENDENCY_PREFIX
 from quorate.gateway.client.before_submit import prepared
 from quorate.gateway.client.submissions import Submission, Submittable, check_data
@@ -228,7 +229,7 @@ def _child_fields(name: str, submission: Submission[Any]) -> tuple[Object, int]:
     for option in _NOT_FOR_CHILDREN:  # `body` adds an id, and `before_submit` may add the others.
         body.pop(option, None)
     try:
-        body["data"], size = kept_with_size(body["data"])
+        body["data"], size = kept_with_size(body["data"], LARGE_BYTES_MAX)
     except TypeError:
         check_data([submission])
         raise

@@ -16,7 +16,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.cluster.state_machine.payloads import LARGE_BYTES_MAX
 from quorate.node.worker import executor
 from quorate.node.worker.context import Context, GiveUp, NotStarted
 from quorate.node.worker.executor import HandlerRun
@@ -401,7 +401,7 @@ UNSPEAKABLE = {
     "too deep": json.loads("[" * 64 + "]" * 64),  # The limit is 64 levels, and the report adds one.
     "half a character": "\ud800",
     "another's type": msgpack.Timestamp(1, 2),
-    "too large": bytes(PAYLOAD_BYTES_MAX),
+    "too large": bytes(LARGE_BYTES_MAX),
 }
 
 

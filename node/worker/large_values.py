@@ -1,0 +1,133 @@
+"""Fetches and uploads a worker's large values, on a connection of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Coroutine
+from typing import Any
+
+from quorate.cluster.errors import NotCommitted, OutcomeUnknown, QuorateError
+from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
+from quorate.gateway.client.large_values import Uploads, download, uploaded
+from quorate.gateway.client.rotation import Rotation
+from quorate.gateway.wire.encoding import pack
+from quorate.node.worker.actions import Object, OnAnswer
+from quorate.node.worker.outcomes import Completed, UnreportableError
+from quorate.node.worker.steps.saving import Answer, Pending, StartCall, answer_to
+
+_AGAIN = 429  # A run repeats a call about its steps after this status.
+
+
+class LargeValues:
+    """The transfers of one worker. *call* makes a call on its main connection."""
+
+    def __init__(self, urls: tuple[str, ...], credentials: Credentials, call: StartCall) -> None:
+        self._caller = Caller(
+            urls, Rotation(urls), patience_seconds=PATIENCE_SECONDS, credentials=credentials
+        )
+        self._call = call
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    async def close(self) -> None:
+        """Stop all transfers, and close the connection."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._caller.close()
+
+    def fetch_data(self, task_id: str) -> asyncio.Task[Any]:
+        """Start to fetch the data of a task."""
+        return self._start(download(self._caller, task_id, "data"))
+
+    def upload_result(self, task_id: str, result: Any) -> asyncio.Task[Completed]:
+        """Start to upload a valid result. The outcome names the upload instead."""
+        return self._start(self._upload_result(task_id, result))
+
+    def call(self, name: str, body: Object, extras: Object, on_answer: OnAnswer) -> Pending:
+        """Make a call about steps: upload large data of children first, and fetch large results."""
+        exchange = _Exchange()
+
+        def on_page(status: int, page: Object) -> None:
+            if status < 400 and has_large_results(page):
+                exchange.pending = self._answer(self._with_results(body["id"], page), on_answer)
+            else:
+                exchange.pending = None  # It refers to this function.
+                on_answer(status, page)
+
+        if any(map(_has_large_data, body.get("steps", ()))):
+            exchange.pending = self._answer(self._with_uploads(name, body, extras), on_page)
+        else:
+            exchange.pending = self._call(name, body, extras, on_page)
+        return exchange
+
+    async def _upload_result(self, task_id: str, result: Any) -> Completed:
+        packed, uploads = await asyncio.to_thread(pack, result), Uploads(self._caller)
+        while True:
+            try:
+                return Completed(None, len(packed), await uploads.send(packed, result_of=task_id))
+            except (NotCommitted, OutcomeUnknown):  # Like a lease, a result outlasts an outage.
+                await uploads.drop()
+            except RequestRefused as error:
+                if error.code == "too_large":
+                    raise UnreportableError(error.detail) from None
+                raise
+
+    async def _with_uploads(self, name: str, body: Object, extras: Object) -> Answer:
+        async with uploaded(self._caller, name, body) as rest:
+            return await answer_to(self._call, name, rest, extras)
+
+    async def _with_results(self, task_id: str, page: Object) -> Answer:
+        for step in page["steps"]:
+            if "result_bytes" in step:
+                step["result"] = await download(self._caller, task_id, "result", step["name"])
+        return 200, page
+
+    def _answer(self, work: Coroutine[Any, Any, Answer], on_answer: OnAnswer) -> Pending:
+        async def report() -> None:
+            try:
+                answer = await work
+            except RequestRefused as error:
+                answer = error.status, {"code": error.code, "detail": error.detail}
+            except QuorateError as error:
+                answer = _AGAIN, {"detail": str(error)}
+            on_answer(*answer)
+
+        task = self._start(report())
+        task.add_done_callback(lambda _task: work.close())  # It may never have started.
+        return task
+
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = asyncio.create_task(work, context=contextvars.Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+
+class _Exchange:
+    """A call, or the transfer before or after it."""
+
+    pending: Pending | None = None
+
+    def cancel(self) -> None:
+        if self.pending is not None:
+            self.pending.cancel()
+            self.pending = None
+
+
+def has_large_results(page: Object) -> bool:
+    """Whether a page of steps leaves out a result."""
+    return any("result_bytes" in step for step in page["steps"])
+
+
+def without_steps(lease: Object) -> Object:
+    """*lease* with an empty first page. The run then reads the steps only if it needs them."""
+    page = lease["steps"]
+    return {**lease, "steps": {**page, "steps": [], "more": True, "next": page["after"]}}
+
+
+def _has_large_data(step: Object) -> bool:
+    return "task" in step and len(pack(step["task"]["data"])) > PAYLOAD_BYTES_MAX

@@ -1,0 +1,23 @@
+"""Released clients cannot use values over 1 MiB, and are told so."""
+
+import asyncio
+import sys
+
+from quorate.gateway.client.client import Client
+from tests.upgrade.released import REPOSITORY, program
+
+
+async def test_a_released_client_gets_clear_errors(small_cluster, released_root):
+    async with Client(small_cluster) as client:
+        handle = await client.submit("t", queue="large")
+        (lease,) = await client.lease((await client.register(queues=["large"]))["worker_id"])
+        await client.complete(handle.id, lease["lease_token"], bytes(1 << 20))
+
+    command = (*program(released_root, "tests.upgrade.large_client"), small_cluster[0], handle.id)
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", *command, cwd=REPOSITORY, stdout=asyncio.subprocess.PIPE
+    )
+
+    sending, reading = (await process.communicate())[0].decode().splitlines()
+    assert "the limit is 1,048,576" in sending
+    assert "upgrade it" in reading
