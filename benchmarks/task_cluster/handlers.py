@@ -24,3 +24,9 @@ async def sleep(_context: Context, seconds: float) -> None:
 async def stamp(_context: Context, _data: Any) -> float:
     """Return the start time by CLOCK_MONOTONIC, which all processes of a host share."""
     return time.monotonic()
+
+
+@task("benchmark.echo")
+async def echo(_context: Context, value: Any) -> Any:
+    """Return the task's data."""
+    return value
