@@ -93,6 +93,7 @@ UNSEEN = {
         for name, bug in bugs().items()
         if (bug.profile or "").endswith("archive")
     },
+    **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,
