@@ -57,6 +57,7 @@ CLUSTER = (
     "replication.admission", "replication.leader", "replication.proposals",
 )  # fmt: skip
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
+# Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `.ci/run` must run the tests of every compiled module with QUORATE_TEST_COMPILED=1.
 WORKER = ("ahead", "held_leases", "lease_board")
 MODULES = (

@@ -147,7 +147,7 @@ def _digest(payload: Payload) -> bytes:
 
 def ticket(upload_id: str, digest: bytes) -> bytes:
     """What a command has in place of a large body. It identifies the body after its upload too."""
-    return digest + upload_id.encode()
+    return b"".join([digest, upload_id.encode()])
 
 
 def read_ticket(given: bytes) -> tuple[str, bytes]:
@@ -217,7 +217,8 @@ def around(
         return outer.removesuffix(b"null}"), b"}" if size_of(payload) else b"null}", JSON
     before = msgpack.packb({**members, name: None})[:-1]
     if content_type != MSGPACK:
-        before += b"\xc6" + size_of(payload).to_bytes(4, "big")  # The header of a binary value.
+        size = size_of(payload).to_bytes(4, "big")
+        before = b"".join([before, b"\xc6", size])  # The header of a binary value.
     return before, b"", MSGPACK
 
 
@@ -228,7 +229,7 @@ def joined(
     assert not isinstance(middle, Joined), "a large result is never a part of another payload"
     if isinstance(middle, Stored):
         return Joined((store(before), middle, after))
-    return store(before + (middle or b"") + after)
+    return store(b"".join([before, middle or b"", after]))
 
 
 def contains(payload: bytes, content_type: str | None, text: str) -> bool:

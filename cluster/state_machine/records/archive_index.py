@@ -66,7 +66,8 @@ class Index:
         for term in terms:
             hashed = hash_of(term)
             bucket = self.open(self._bucket_of(hashed))
-            bucket.postings += hashed[:_MARK_BYTES] + number
+            bucket.postings += hashed[:_MARK_BYTES]
+            bucket.postings += number
             if len(bucket.postings) >= page_postings * POSTING_BYTES:
                 self._store(bucket, store)
 

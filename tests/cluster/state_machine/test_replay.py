@@ -1,10 +1,12 @@
 """Replaying a log always gives the same bytes, from any snapshot and with any hash seed."""
 
+import gc
 import json
 import os
 import random
 import subprocess
 import sys
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -19,7 +21,7 @@ from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine.copying import copy_of
-from tests.cluster.state_machine.replaying import ENTRIES, SEED, outcome, replay
+from tests.cluster.state_machine.replaying import ENTRIES, SEED, outcome, replay, step
 from tests.cluster.state_machine.test_stateful import HEARTBEAT_MS, LEASE_MS, STEPS, Clients
 from tests.cluster.state_machine.workload import entries
 
@@ -59,6 +61,29 @@ def test_the_same_log_gives_the_same_bytes_twice(log, replayed):
 def test_the_same_log_gives_the_same_bytes_whatever_the_hash_seed(replayed, hash_seed):
     assert replay_elsewhere(hash_seed) == replayed
     assert replay_elsewhere(hash_seed, **{compiled.INTERPRETED: "1"}) == replayed
+
+
+@pytest.mark.slow
+def test_a_replay_leaves_no_bytes_behind(log, replayed):
+    """The compiler has had such leaks."""
+
+    def traced():
+        machine = StateMachine()
+        for index, raw in enumerate(log, start=1):
+            step(machine, raw, index)
+        list(machine.become(StateMachine()))
+        del machine
+        gc.collect()
+        sizes = [trace.size for trace in tracemalloc.take_snapshot().traces]
+        return sum(size % 4 > 0 for size in sizes)  # Only texts and bytes have such sizes.
+
+    tracemalloc.start()
+    try:
+        first, second = traced(), traced()
+    finally:
+        tracemalloc.stop()
+
+    assert second - first < 10
 
 
 def test_the_log_meets_every_command(replayed):
