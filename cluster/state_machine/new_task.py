@@ -50,7 +50,7 @@ class Notify(NamedTuple):
 
     type: str
     on: tuple[str, ...] = ("completed", "failed", "cancelled", "expired")
-    queue: str | None = None  # Set if the submitter may use only some queues. None: the type's.
+    queue: str | None = None  # None: the type's. Always set if the submitter's token is limited.
 
 
 class TaskSpec(NamedTuple):

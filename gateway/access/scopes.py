@@ -109,6 +109,9 @@ def _with_all_options(replica: Replica, caller: Caller, spec: TaskSpec) -> TaskS
 def _allowed_notify(replica: Replica, caller: Caller, notify: Notify) -> Notify:
     if not notify.on:
         return notify
+    if notify.queue is not None:
+        caller.check_queue(notify.queue)
+        return notify
     spec = TaskSpec(notify.type, "", left_out=QUEUE_LEFT_OUT)
     queue = replica.machine.state.type_options.queue_of(spec)
     advice = _without_queue(spec) if queue == spec.queue else ""

@@ -58,6 +58,7 @@ class Notify(TypedDict):
     """The type of the task that the cluster submits when a task ends in one of the ways `on`."""
 
     type: str | HasType
+    queue: NotRequired[str]  # Instead of the queue of that type.
     on: NotRequired[Sequence[Literal["completed", "failed", "cancelled", "expired"]]]
 
 

@@ -203,17 +203,22 @@ def _check_notify() -> Check[Notify]:
         "The statuses that cause it. `[]` turns off the default of the task's type.",
         default=list(ENDINGS),
     )
-    nested = Shape("Notify", type_, on, what="notify").nested()
+    queue = Field("queue", check_name, "Its queue, instead of that of its type.")
+    nested = Shape("Notify", type_, on, queue, what="notify").nested()
 
     def read(value: object) -> Notify:
         members = nested(value)
-        return Notify(members[type_], tuple(each for each in ENDINGS if each in members[on]))
+        endings = tuple(each for each in ENDINGS if each in members[on])
+        return Notify(members[type_], endings, members.get(queue, None))
 
     return Check(read, nested.schema)
 
 
 def _show_notify(notify: Notify | None) -> dict[str, object] | None:
-    return None if notify is None else {"type": notify.type, "on": list(notify.on)}
+    if notify is None:
+        return None
+    queue = {"queue": notify.queue} if notify.queue else {}
+    return {"type": notify.type, "on": list(notify.on), **queue}
 
 
 def _show_backoff(backoff: Backoff) -> dict[str, object]:

@@ -74,6 +74,7 @@ class _ShownException(DescribedException):
 
 class _ShownNotify(TypedDict):
     type: str
+    queue: NotRequired[str]
     on: list[Annotated[str, one_of(task_options.ENDINGS)]]
 
 

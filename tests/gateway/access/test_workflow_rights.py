@@ -75,6 +75,7 @@ async def test_no_task_and_no_child_can_refer_to_another_queue(session, http, qu
     for options, status in (
         ({"queue": "other"}, 403),
         ({"notify": {"type": "hook"}}, 403),
+        ({"notify": {"type": "hook", "queue": "other"}}, 403),
         ({"depends_on": [hidden["id"]]}, 422),
     ):
         step = run.child(**options)
