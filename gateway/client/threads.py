@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib.util
+import os
 import socket
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from types import SimpleNamespace
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -76,6 +78,8 @@ def real_popen() -> type[subprocess.Popen[bytes]]:
     spec: Any = subprocess.__spec__
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
+    # gevent's `os.close` waits for an event loop of gevent, which only the main thread runs.
+    vars(module)["os"] = SimpleNamespace(**vars(os) | _monkey().saved.get("os", {}))
     popen: type[subprocess.Popen[bytes]] = module.Popen
     return popen
 
