@@ -51,6 +51,8 @@ SEAMS = {
     "opentelemetry": {f"gateway/tracing/{name}.py" for name in ("export", "provider", "spans")},
     "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
+    "celery": set(),  # Likewise `quorate.celery`.
+    "kombu": set(),
     "sqlalchemy": set(),  # Likewise `quorate.sqlalchemy`.
 }
 

@@ -9,7 +9,7 @@ import { hasLostWorkers } from "../verdicts.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { loadAncestors, loadSteps, stepsPart } from "./steps.js";
 import { actions, canRetry, retryFrom } from "./task_actions.js";
-import { took } from "./tasks.js";
+import { dataOf, took } from "./tasks.js";
 
 const COLUMNS = {
 	When: "n",
@@ -111,13 +111,15 @@ export const task = {
 			stepsPart(tree, { draw, retryFrom: canRetry(one) && ((name) => retryFrom(one, name)) }),
 			h(
 				"div.columns",
-				valueBlock("Data", one.data, one.data_bytes),
+				valueBlock("Data", dataOf(one), one.data_bytes),
 				one.result !== null || one.status === "completed"
 					? valueBlock("Result", one.result, one.result_bytes)
 					: one.progress !== null &&
 							typeof one.progress !== "number" &&
 							block("Progress", one.progress),
 			),
+			one.data?.celery?.envelope &&
+				h("details.exception", h("summary", "Celery's message"), block("Message", one.data.celery)),
 			outputPart(output),
 			logsPart(logs),
 			h("h2", "What happened"),

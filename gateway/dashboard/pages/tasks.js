@@ -220,6 +220,10 @@ function nothing(isFiltered, next) {
 	);
 }
 
+/** The message of a Celery task is left out, because it has what `argsrepr` hides. */
+export const dataOf = ({ data }) =>
+	data?.celery?.envelope ? { ...data, celery: undefined } : data;
+
 function cells(task) {
 	return [
 		status(task.status),
@@ -228,7 +232,7 @@ function cells(task) {
 			? h("span.data", brief(task.waiting_detail, 120))
 			: task.error
 				? h("span.error", brief(task.error, 120))
-				: h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(task.data, 120)),
+				: h("code.data", task.data_bytes ? bytes(task.data_bytes) : brief(dataOf(task), 120)),
 		link(["tasks"], task.queue, { queue: task.queue }),
 		task.deliveries > 1 ? number(task.deliveries) : h("span.none", task.deliveries),
 		took(task),

@@ -1,0 +1,94 @@
+"""A `quorate://` URL, and the names that an application has in the cluster. Does no I/O."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from functools import lru_cache
+from hashlib import blake2b
+from urllib.parse import parse_qsl, unquote
+
+from quorate.celery.scheme import SCHEMES, sanitize_url
+from quorate.cluster.errors import ConfigurationError
+from quorate.gateway.client.urls import parse_urls
+
+NAME_CHARACTERS_MAX = 128
+PORT = 5000
+_OPTIONS = ("priority", "ca_file", "client_cert", "client_key")
+_URL = re.compile(r"(quorates?)://(?:(?:[^:@/]*:)?([^@/]*)@)?([^/?]+)/*([^?]*)\??(.*)")
+_OTHER_CHARACTER = re.compile(r"[^A-Za-z0-9._:-]")
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """What a URL says."""
+
+    urls: tuple[str, ...]
+    token: str | None = field(repr=False)
+    prefix: str  # Of all names. It comes from the path.
+    priority: str = "rabbitmq"
+    ca_file: str | None = None
+    client_cert: str | None = None
+    client_key: str | None = None
+
+    def queue(self, name: str) -> str:
+        return valid_name(self.prefix + name)
+
+    def bucket(self, name: str) -> str:
+        return valid_name(f"{self.prefix}celery.{name}")
+
+    def topic(self, exchange: str, routing_key: str) -> str:
+        """The beginning of a routing key gives the beginning of its topic."""
+        name = self.bucket(exchange.removeprefix("celery."))
+        return f"{name}:{_escaped(routing_key)}"[:NAME_CHARACTERS_MAX]
+
+
+@lru_cache(maxsize=64)
+def address_of(text: str) -> Address:
+    """Read a URL, or several that `;` separates. The first has the token, the path and options.
+
+    Raises:
+        ConfigurationError: the text is invalid.
+    """
+    parts = [_parts_of(url.strip()) for url in text.split(";") if url.strip()] or [_parts_of("")]
+    urls = [
+        f"{SCHEMES[scheme]}://{host}" + ("" if ":" in host.rpartition("]")[2] else f":{PORT}")
+        for scheme, _, hosts, _, _ in parts
+        for host in map(str.strip, hosts.split(","))
+    ]
+    _, token, _, path, query = parts[0]
+    options = dict(parse_qsl(query, keep_blank_values=True))
+    for name, value in options.items():
+        if name not in _OPTIONS:
+            raise ConfigurationError(f"unknown URL option {name!r}; use {', '.join(_OPTIONS)}")
+        if name == "priority" and value not in ("rabbitmq", "redis"):
+            raise ConfigurationError(f"priority must be rabbitmq or redis, not {value!r}")
+    prefix = path and f"{unquote(path.rstrip('/'))}."
+    return Address(parse_urls(dict.fromkeys(urls)), unquote(token) or None, prefix, **options)
+
+
+def without_token(url: str) -> str:
+    return re.sub(r"://[^@/]*@", "://", url)
+
+
+def valid_name(text: str) -> str:
+    """*text* as the name of a queue, a bucket or a key. Most names stay as they are."""
+    name = _escaped(text)
+    if not name[:1].isalnum():
+        name = f"x{name}"
+    if len(name) > NAME_CHARACTERS_MAX:
+        digest = blake2b(name.encode(), digest_size=12).hexdigest()
+        return name[: NAME_CHARACTERS_MAX - len(digest)] + digest
+    return name
+
+
+def _escaped(text: str) -> str:
+    return _OTHER_CHARACTER.sub(lambda found: f"_{ord(found[0]):x}_", text)
+
+
+def _parts_of(url: str) -> tuple[str, ...]:
+    if found := _URL.fullmatch(url):
+        return found.groups("")
+    raise ConfigurationError(
+        f"{sanitize_url(url)!r} is not a valid URL, expected one like quorate://node1:5000,node2:5000"
+    )

@@ -1,0 +1,226 @@
+"""Celery's result backend on the store. Celery makes one for each thread, so it owns nothing."""
+
+from __future__ import annotations
+
+import logging
+import math
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+from celery import exceptions, maybe_signature, states
+from celery.backends.base import KeyValueStoreBackend
+from celery.result import GroupResult, ResultSet, allow_join_result
+from celery.utils.functional import _regen
+from kombu.utils.compat import detect_environment
+
+from quorate.celery.address import address_of, valid_name
+from quorate.celery.chords import KEPT_SECONDS, Chord
+from quorate.celery.link import ClusterUnavailable, link_to
+from quorate.celery.messages import Object
+from quorate.celery.values import Value, Values
+from quorate.celery.watches import Watch
+
+INTERVAL_SECONDS = 1.0  # How often `get` calls `on_interval`, which looks for failed parents.
+
+log = logging.getLogger(__name__)
+_just_read: ContextVar[dict[str, Value | None]] = ContextVar("just_read")
+
+
+class Backend(KeyValueStoreBackend):
+    key_t = str
+    task_keyprefix = ""
+    group_keyprefix = "group:"
+    is_async = True  # A group's promise is fulfilled with those of its members.
+    supports_autoexpire = supports_native_join = True
+    supports_result_compression = supports_failure_expires = True
+
+    def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
+        super().__init__(app, url=url or app.conf.broker_url, **options)
+        self._link = link_to(address_of(self.url))
+        self._results = Values(self._link, "results")
+        self._waiters: dict[str, Any] = {}  # See `add_pending_result`.
+
+    def __reduce__(self, args: Any = (), kwargs: Object | None = None) -> Any:
+        return super().__reduce__(args, {**(kwargs or {}), "url": self.url})
+
+    def exception_safe_to_retry(self, exc: BaseException) -> bool:
+        return isinstance(exc, ClusterUnavailable)
+
+    # Keys.
+
+    def get(self, key: str) -> Value | None:
+        known = _just_read.get({})
+        return known[key] if key in known else self.mget([key])[0]
+
+    def mget(self, keys: Iterable[str]) -> list[Value | None]:
+        return self._link.run(self._results.get_many, list(map(valid_name, keys)))
+
+    def set(self, key: str, value: Value) -> None:
+        self._put(key, value, self.expires)
+
+    def delete(self, key: str) -> None:
+        self._link.run(self._results.delete, valid_name(key))
+
+    def _store_result(
+        self,
+        task_id: str,
+        result: object,
+        state: str,
+        traceback: str | None = None,
+        request: object = None,
+        **_: object,
+    ) -> object:
+        meta = self._get_result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
+        seconds = self.expires
+        if state == states.FAILURE:
+            seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
+        key = self.get_key_for_task(task_id)
+        self._put(key, self.encode(meta), seconds, final=state == states.SUCCESS)
+        return result
+
+    def _put(self, key: str, value: Value, seconds: float | None, **options: bool) -> None:
+        ttl = float(seconds or 0) or None
+        options.setdefault("evictable", True)
+        self._link.run(self._results.put, valid_name(key), value, ttl=ttl, **options)
+
+    # Waiting.
+
+    def wait_for_pending(
+        self, result: Any, callback: object = None, propagate: bool = True, **options: Any
+    ) -> Any:
+        if waiter := self._waiters.pop(result.id, None):
+            waiter.kill(block=False)
+        look = options.get("on_interval")  # Without `follow_parents`, an empty promise.
+        if result.parent is not None and look and getattr(look, "fun", None):
+            options["on_interval"] = partial(self._with_parents_read, result, look)
+        for _ in self._as_they_end([result], **options):
+            pass
+        return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def iter_native(self, result: Any, **options: Any) -> Iterator[tuple[str, Any]]:
+        """Yield a group's results as they end. Nested groups come last, and are ready by then."""
+        own = {id(each) for each in result.results}
+        for each in self._as_they_end(_leaves_of(result), **options):
+            if id(each) in own:
+                yield each.id, each._cache
+        yield from ((e.id, list(e.results)) for e in result.results if isinstance(e, ResultSet))
+
+    def add_pending_result(self, result: Any, weak: bool = False) -> Any:
+        """With gevent, the callbacks of `then` run although nobody calls `get`.
+
+        `get` calls this too, but ends the greenlet before it has started.
+        """
+        if not weak and detect_environment() == "gevent":
+            self._waiters[result.id] = sys.modules["gevent"].spawn(self._fulfil, result)
+        return result
+
+    def _with_parents_read(self, result: Any, look: Callable[[], object]) -> None:
+        """Celery would read the members of a chord one by one, each time that it looks."""
+        keys = [self.get_key_for_task(e.id) for e in _leaves_of(result._parents()) if not e._cache]
+        token = _just_read.set(dict(zip(keys, self.mget(keys), strict=True)))
+        try:
+            look()
+        finally:
+            _just_read.reset(token)
+
+    def _fulfil(self, result: Any) -> None:
+        self._waiters.pop(result.id, None)
+        self.wait_for_pending(result, propagate=False)
+
+    def _as_they_end(
+        self,
+        results: Iterable[Any],
+        timeout: float | None = None,
+        on_message: Callable[[Object], object] | None = None,
+        on_interval: Callable[[], object] | None = None,
+        **_: object,
+    ) -> Iterator[Any]:
+        self._ensure_not_eager()
+        until = time.monotonic() + (math.inf if timeout is None else timeout)
+        waiting = defaultdict(list)
+        for result in results:
+            if result._cache:
+                yield result
+            else:
+                waiting[valid_name(self.get_key_for_task(result.id))].append(result)
+        watch = Watch(self._results, waiting)
+        while watch.versions:
+            seconds = min(max(until - time.monotonic(), 0), INTERVAL_SECONDS)
+            for key, value in self._link.run(watch.changes, seconds):
+                if value is not None and self._ends(waiting[key], value, on_message):
+                    del watch.versions[key]
+                    yield from waiting[key]
+            if on_interval:  # Also at the end, so that the error of a parent goes first.
+                on_interval()
+            if watch.versions and time.monotonic() >= until:
+                raise exceptions.TimeoutError("The operation timed out.")
+
+    def _ends(self, results: list[Any], value: Value, on_message: Any) -> bool:
+        meta = self.decode_result(value)
+        if on_message:
+            on_message(meta)
+        for result in results:
+            result._maybe_set_cache(dict(meta))
+        return meta["status"] in states.READY_STATES
+
+    # Chords.
+
+    def apply_chord(self, header_result_args: Any, _body: object, **_: object) -> None:
+        """Save the structure of a header with nested groups. A generator must stay unread."""
+        group_id, members = header_result_args
+        if not isinstance(members, _regen) and any(isinstance(m, GroupResult) for m in members):
+            saved = self.encode({"result": self.app.GroupResult(group_id, members).as_tuple()})
+            self._put(self.get_key_for_group(group_id), saved, KEPT_SECONDS, evictable=False)
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        self._link.run(Chord(self._link, group_id).set_size, chord_size)
+
+    def add_to_chord(self, group_id: str, result: Any) -> None:
+        self._link.run(Chord(self._link, group_id).add_member, str(result.id))
+
+    def on_chord_part_return(self, request: Any, state: str, result: object, **_: object) -> None:
+        if not request.group or not request.id:
+            return
+        chord = Chord(self._link, request.group)
+        outcome = [request.group_index, request.id, state, self.encode_result(result, state)]
+        outcomes = self._link.run(chord.end_member, str(request.id), self.encode(outcome))
+        if outcomes is None:
+            return
+        body = maybe_signature(request.chord, app=self.app)
+        header = self.restore_group(request.group, cache=False)
+        try:
+            body.delay(self._in_order(outcomes) if header is None else self._joined(header))
+        except Exception as error:
+            log.exception("chord %s has failed", request.group)
+            is_known = isinstance(error, exceptions.ChordError)
+            self.chord_error_from_stack(body, error if is_known else _caused("Join error:", error))
+        self._link.run(chord.delete)
+        if header is not None:
+            self.save_group(request.group, header)  # From now on, it expires like a result.
+
+    def _in_order(self, outcomes: list[Value | None]) -> list[object]:
+        members = sorted(map(self.decode, outcomes), key=lambda m: (m[0] is None, m[0] or 0))
+        for _, task_id, state, result in members:
+            if state in states.PROPAGATE_STATES:
+                raise _caused(f"Dependency {task_id} raised", self.exception_to_python(result))
+        return [result for *_, result in members]
+
+    def _joined(self, header: Any) -> object:
+        with allow_join_result():
+            return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
+
+
+def _leaves_of(results: Iterable[Any]) -> Iterator[Any]:
+    for each in results:
+        yield from _leaves_of(each) if isinstance(each, ResultSet) else [each]
+
+
+def _caused(what: str, cause: BaseException) -> Exception:
+    error: Exception = exceptions.ChordError(f"{what} {cause!r}")
+    error.__cause__ = cause
+    return error

@@ -1,0 +1,50 @@
+"""A chord in the store: its size, and the set of members that have ended.
+
+Every step can be repeated. The member that fills the set claims the chord, submits the body, and
+deletes the chord. If it dies in between, it is delivered again and finds its own claim.
+"""
+
+from __future__ import annotations
+
+from quorate.celery.address import valid_name
+from quorate.celery.link import Link
+from quorate.celery.values import Value, Values
+
+KEPT_SECONDS = 30 * 86_400  # For chords that never end. Nothing of a chord is evicted.
+
+
+class Chord:
+    def __init__(self, link: Link, group_id: str) -> None:
+        self._key = valid_name(str(group_id))
+        self._chords = link.bucket("chords")
+        self._ended = Values(link, f"chord.{group_id}")
+        self._added = link.bucket(f"chord.{group_id}.added")
+
+    async def set_size(self, size: int) -> None:
+        """Celery calls this before it submits the last member."""
+        await self._chords.put(self._key, {"size": size}, ttl=KEPT_SECONDS)
+
+    async def add_member(self, task_id: str) -> None:
+        await self._added.put(valid_name(task_id), None, ttl=KEPT_SECONDS)
+
+    async def end_member(self, task_id: str, outcome: Value) -> list[Value | None] | None:
+        """Store a member's first outcome. If it must submit the body, return all outcomes."""
+        ended = self._ended
+        count = (await ended.put(valid_name(task_id), outcome, ttl=KEPT_SECONDS, final=True)).count
+        chord = await self._chords.get(self._key)
+        if chord is None or count < chord.value["size"]:
+            return None
+        size = chord.value["size"] + await self._added.count()
+        if count < size or chord.value.get("claimed_by", task_id) != task_id:
+            return None
+        # Read before the claim, which fails if another member has begun to delete the chord.
+        entries = sorted([each async for each in ended.bucket.entries()], key=lambda e: e.version)
+        outcomes = [await ended.whole(each) for each in entries]
+        claim = chord.value | {"claimed_by": task_id}
+        won = await self._chords.put(self._key, claim, ttl=KEPT_SECONDS, if_version=chord.version)
+        return outcomes if won else None
+
+    async def delete(self) -> None:
+        await self._chords.delete(self._key)
+        await self._ended.clear()
+        await self._added.clear()

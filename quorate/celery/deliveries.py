@@ -1,0 +1,56 @@
+"""A leased task on its way through Celery. Both Celery's threads and the I/O thread use it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+from typing import Protocol
+
+from quorate.celery.messages import Envelope, Object
+from quorate.node.worker.outcomes import Failed, Outcome
+
+STARTED = "started"  # The progress of a task that Celery has acknowledged early.
+RETURNED = Failed("returned to its queue", is_returned=True)
+REVOKED = Failed("revoked by a Celery worker", retry=False)
+
+
+class Obstacle(Enum):
+    """Why a task must not start."""
+
+    REVOKED = "revoked"
+    STARTED_BEFORE = "started before"  # It was acknowledged early, and its worker was lost.
+    LEASE_ENDED = "lease ended"
+
+
+class Holder(Protocol):
+    """The session that has the lease. Any thread may call it."""
+
+    def mark_soon(self, delivery: Delivery) -> None:
+        """Mark the task as started, unless it ends at once."""
+
+    def report(self, delivery: Delivery, outcome: Outcome) -> None:
+        """End the lease. Only the first outcome counts."""
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class Delivery:
+    holder: Holder
+    lease: Object
+    queue: str  # As Celery names it.
+    envelope: Envelope | None = None
+    obstacle: Obstacle | None = None
+    has_request: bool = False  # If so, the request reports the end, and not the acknowledgement.
+    is_in_pool: bool = False
+    has_started: bool = False
+    has_ended: bool = False
+
+    @property
+    def holds_up_others(self) -> bool:
+        """Whether other tasks may wait for this task's key or limits."""
+        return self.envelope is not None and "quorate" in self.envelope.headers
+
+    def end(self, outcome: Outcome) -> None:
+        if not self.has_ended:
+            self.has_ended = True
+            self.obstacle = Obstacle.LEASE_ENDED
+            self.holder.report(self, outcome)

@@ -1,0 +1,71 @@
+"""Passes work from the I/O thread to the thread or greenlet that drains a kombu connection."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+
+Work = Callable[[], object]
+
+# After this time, Celery's loop gets a turn. The solo pool runs a whole task in one delivery.
+TURN_SECONDS = 0.005
+
+
+class Inbox:
+    """A queue whose socket is readable while it has work. It takes no locks, because of gevent."""
+
+    def __init__(self) -> None:
+        self.tasks: deque[Work] = deque()
+        self.urgent: deque[Work] = deque()
+        self._reader, self._writer = socket.socketpair()
+        self._is_signalled = False
+        # The I/O thread may write for as long as it knows this object.
+        for each in (self._reader, self._writer):
+            weakref.finalize(self, each.close).atexit = False
+
+    def fileno(self) -> int:
+        return self._reader.fileno()
+
+    def put_urgent(self, work: Work) -> None:
+        """Add work that goes before all tasks."""
+        self.urgent.append(work)
+        self.signal()
+
+    def signal(self) -> None:
+        """Make the socket readable. Call it after adding to `tasks`."""
+        if not self._is_signalled:
+            self._is_signalled = True
+            os.write(self._writer.fileno(), b".")
+
+    def run_some(self) -> None:
+        """Do the work of one turn, without waiting."""
+        until = time.monotonic() + TURN_SECONDS
+        while time.monotonic() < until and (work := self._take()):
+            work()
+
+    def run_one(self, timeout_seconds: float | None) -> None:
+        """Wait for one piece of work, and do it. Raises TimeoutError if there is none."""
+        while (work := self._take()) is None:
+            self._reader.settimeout(timeout_seconds and max(timeout_seconds, 0))
+            try:
+                self._reader.recv(1, socket.MSG_PEEK)
+            except BlockingIOError:
+                raise TimeoutError from None
+        work()
+
+    def _take(self) -> Work | None:
+        if waiting := self.urgent or self.tasks:
+            return waiting.popleft()
+        if self._reader.gettimeout() != 0:
+            self._reader.settimeout(0)
+        with suppress(BlockingIOError):
+            self._reader.recv(1_024)
+        self._is_signalled = False
+        if len(self.urgent) + len(self.tasks):  # It has arrived meanwhile.
+            self.signal()
+        return None

@@ -1,0 +1,170 @@
+"""Converts between kombu's messages and Quorate's tasks. Does no I/O, and never parses a body."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
+
+from celery import current_app
+from celery.utils.time import maybe_make_aware
+from kombu.utils import json
+
+from quorate.celery.address import Address
+from quorate.gateway.client.submissions import requested
+from quorate.gateway.wire.ids import normalized
+
+Object = dict[str, Any]
+
+CANCELLED = "celery.cancelled"  # The type of the notification about a cancelled task.
+OTHER = "celery.message"  # The type of messages whose headers name no task.
+# A property with a UUIDv7. It tells a repeated request from a second message with the same id.
+SENT = "quorate_id"
+OPTIONS = ("key", "key_on_failure", "tenant", "limits", "meta", "retention")
+PRIORITY_MAX = 9
+
+# Values that are left out of a stored task. Waiting tasks depend on them, so they never change.
+_USUAL_HEADERS: Object = {
+    **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id")),
+    "lang": "py",
+    "retries": 0,
+    "ignore_result": False,
+    "replaced_task_nesting": 0,
+    "stamped_headers": None,
+}
+
+
+class Envelope(NamedTuple):
+    """A message with all that kombu knows about it."""
+
+    body: str | bytes
+    content_type: str
+    content_encoding: str
+    headers: Object
+    properties: Object
+    exchange: str = ""
+    routing_key: str = ""
+
+    def packed(self) -> Object:
+        """Headers may have any value that kombu's JSON has, such as a date."""
+        return {"body": self.body, "envelope": json.dumps(self[1:], separators=(",", ":"))}
+
+    @classmethod
+    def unpacked(cls, packed: Any) -> Envelope:
+        """Read what `packed` has returned. Raises ValueError for anything else."""
+        with suppress(TypeError, KeyError):
+            match [packed["body"], *json.loads(packed["envelope"])]:
+                case [str() | bytes(), _, _, dict(), dict(), str(), str()] as fields:
+                    return cls(*fields)
+        raise ValueError("the data is not a message of Celery")
+
+
+def submission_of(envelope: Envelope, queue: str, address: Address) -> Object:
+    """The request that submits a message, without an id.
+
+    Raises:
+        ValueError: the header `quorate` has an unknown option.
+    """
+    headers = envelope.headers
+    priority = min(max(int(envelope.properties.get("priority") or 0), 0), PRIORITY_MAX)
+    task: Object = {
+        "type": OTHER,
+        "queue": address.queue(queue),
+        "priority": PRIORITY_MAX - priority if address.priority == "redis" else priority,
+        "max_attempts": 1,
+        **_options_of(headers.get("quorate")),
+    }
+    if "task" not in headers or "id" not in headers:
+        return task | {"data": {"celery": envelope.packed()}}
+    data: Object = {
+        "args": encodable(headers.get("argsrepr", "")),
+        "kwargs": encodable(headers.get("kwargsrepr", "")),
+    }
+    usual = _usual_headers(headers["task"], headers["id"], data)
+    rest = {name: value for name, value in headers.items() if usual.get(name, ...) != value}
+    data["celery"] = envelope._replace(headers=rest).packed()
+    if run_at := _run_at(headers):
+        task["run_at"] = run_at
+    task["notify"] = {"type": CANCELLED, "on": ["cancelled"], "queue": task["queue"]}
+    return task | {"type": headers["task"], "data": data}
+
+
+def own_id(headers: Object) -> str | None:
+    """Celery's id, if the task in Quorate may have it too."""
+    if headers.get("retries") or headers.get("replaced_task_nesting"):
+        return None
+    return normalized(str(headers.get("id")))
+
+
+def envelope_of(task: Mapping[str, Any], queue: str) -> Envelope:
+    """The message of a task. Celery may have submitted it, or else a schedule or any client.
+
+    Raises:
+        ValueError: the data has another form.
+    """
+    data = task["data"]
+    if not isinstance(data, dict) or "celery" not in data:
+        return _envelope_of_arguments(task, queue)
+    envelope = Envelope.unpacked(data["celery"])
+    if task["type"] == OTHER:
+        return envelope
+    usual = _usual_headers(task["type"], envelope.headers.get("id"), data)
+    return envelope._replace(headers=usual | envelope.headers)
+
+
+def encodable(value: object) -> str:
+    """*value* as text without lone surrogates, which Celery's `repr` leaves in."""
+    return str(value).encode(errors="backslashreplace").decode()
+
+
+def _envelope_of_arguments(task: Mapping[str, Any], queue: str) -> Envelope:
+    data = {} if task["data"] is None else task["data"]
+    match {"args": [], "kwargs": {}, **data} if isinstance(data, dict) else None:
+        case {"args": list(args), "kwargs": dict(kwargs), **others} if not others:
+            shown = {"args": repr(tuple(args)), "kwargs": repr(kwargs)}
+            headers = _usual_headers(task["type"], task["id"], shown) | {"id": task["id"]}
+            del headers["ignore_result"]  # The task's own setting applies.
+            body, properties = json.dumps([args, kwargs, {}]), {"correlation_id": task["id"]}
+            return Envelope(body, "application/json", "utf-8", headers, properties, "", queue)
+    raise ValueError(
+        f'the data of a Celery task must be {{"args": […], "kwargs": {{…}}}}, not {data!r:.80}'
+    )
+
+
+def _usual_headers(name: str, task_id: object, data: Object) -> Object:
+    return _USUAL_HEADERS | {
+        "task": name,
+        "root_id": task_id,
+        "argsrepr": data.get("args"),
+        "kwargsrepr": data.get("kwargs"),
+        "timelimit": [None, None],
+        "stamps": {},
+    }
+
+
+def _options_of(options: object) -> Object:
+    if options is None:
+        return {}
+    if not isinstance(options, Mapping) or not set(options) <= set(OPTIONS):
+        known = ", ".join(OPTIONS)
+        raise ValueError(f"the header quorate may have the keys {known}, not {options!r:.200}")
+    return requested(options)
+
+
+def _run_at(headers: Object) -> str | None:
+    """The eta, rounded up. A task that expires earlier goes to a worker then, to be revoked."""
+    if not headers.get("eta"):
+        return None
+    try:
+        moment = _moment_of(headers["eta"]) + timedelta(microseconds=999)
+        if headers.get("expires"):
+            moment = min(moment, _moment_of(headers["expires"]) + timedelta(seconds=1))
+    except (ValueError, TypeError, OverflowError):
+        return None  # The worker reports it.
+    return moment.isoformat(timespec="milliseconds") if moment.timestamp() > 0 else None
+
+
+def _moment_of(text: str) -> datetime:
+    moment: datetime = maybe_make_aware(datetime.fromisoformat(text), current_app.timezone)
+    return moment.astimezone(UTC)

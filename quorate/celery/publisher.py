@@ -1,0 +1,98 @@
+"""Sends a message to where it belongs: to queues as a task, or to a topic."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from uuid import UUID, uuid5
+
+from quorate.celery.bindings import bindings_of
+from quorate.celery.link import Link
+from quorate.celery.messages import SENT, Envelope, Object, own_id, submission_of
+from quorate.celery.revocations import Revocations
+from quorate.cluster.errors import OutcomeUnknown, QuorateError
+from quorate.gateway.client.errors import RequestRefused
+from quorate.gateway.schema.preferences import MINIMAL
+from quorate.node.logs import Rarely
+
+CONTROL = ".pidbox"  # The end of the names of the exchanges for remote control.
+EVENTS_MAX = 1_000  # While this many events are unsent, new ones are dropped.
+FLUSH_SECONDS = 2.0
+
+log = logging.getLogger(__name__)
+
+
+class Publisher:
+    """Publishes for one channel."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        self._events: set[asyncio.Task[None]] = set()
+        self._rarely = Rarely(log)
+
+    def publish(self, envelope: Envelope) -> None:
+        """Return once a task is stored. Events are not waited for, so they never stall a worker."""
+        link = self._link
+        if not envelope.exchange:
+            self._submit(envelope, envelope.routing_key, envelope.properties[SENT])
+        elif envelope.exchange.endswith(CONTROL):
+            link.run(Revocations(link).keep, envelope)
+            link.run(self._broadcast, envelope)
+        elif envelope.headers.keys() == {"hostname"}:
+            link.run(self._start_event, envelope)
+        else:
+            self._route(envelope)
+
+    def flush(self) -> None:
+        """Wait briefly for the unsent events."""
+        if self._events:
+            self._link.run(self._flush)
+
+    def _route(self, envelope: Envelope) -> None:
+        link = self._link
+        bound = link.run(bindings_of(link).matching, envelope.exchange, envelope.routing_key)
+        for queue in sorted({each.queue for each in bound}):
+            self._submit(envelope, queue, str(uuid5(UUID(envelope.properties[SENT]), queue)))
+        if not bound or bound[0].type == "fanout":
+            link.run(self._broadcast, envelope)
+
+    def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
+        task = submission_of(envelope, queue, self._link.address)
+        self._link.run(self._store, task, envelope.headers, spare_id)
+
+    async def _store(self, task: Object, headers: Object, spare_id: str) -> None:
+        call, extras = self._link.client._caller.call, {"prefer": MINIMAL}
+        if task_id := own_id(headers):
+            try:
+                await call("submit", task | {"id": task_id}, extras=extras)
+            except RequestRefused as error:
+                if error.code != "id_conflict":
+                    raise
+            else:
+                return
+        if "id" in headers:
+            task = task | {"meta": {**task.get("meta", {}), "celery_id": str(headers["id"])}}
+        await call("submit", task | {"id": spare_id}, extras=extras)
+
+    async def _broadcast(self, envelope: Envelope) -> None:
+        topic = self._link.address.topic(envelope.exchange, envelope.routing_key)
+        with suppress(OutcomeUnknown):  # kombu would send it again.
+            await self._link.client.publish(topic, envelope.packed())
+
+    async def _start_event(self, envelope: Envelope) -> None:
+        if len(self._events) < EVENTS_MAX:
+            sending = asyncio.create_task(self._send_event(envelope))
+            self._events.add(sending)
+            sending.add_done_callback(self._events.discard)
+
+    async def _send_event(self, envelope: Envelope) -> None:
+        try:
+            await self._broadcast(envelope)
+        except QuorateError as error:
+            self._rarely.warn("an event was not sent", error)
+
+    async def _flush(self) -> None:
+        loop = asyncio.get_running_loop()
+        if own := [each for each in self._events if each.get_loop() is loop]:  # Not the parent's.
+            await asyncio.wait(own, timeout=FLUSH_SECONDS)

@@ -1,0 +1,164 @@
+"""Follows a task through a Celery worker. All use of the worker's private names is here.
+
+An acknowledgement has no outcome, and usually comes before the task runs. The worker's main process
+has no signal for the end of a task either. So each request gets a subclass that reports it.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any
+
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from celery import signals, states
+from celery.bootsteps import RUN
+from celery.exceptions import Ignore, Retry, TaskRevokedError, TimeLimitExceeded, WorkerLostError
+from celery.worker import state
+from celery.worker.consumer import Consumer, Gossip, Mingle
+from celery.worker.request import Request
+
+from quorate.celery.backend import Backend
+from quorate.celery.deliveries import RETURNED, REVOKED, Delivery, Obstacle
+from quorate.celery.link import ClusterUnavailable
+from quorate.celery.messages import encodable
+from quorate.node.worker.outcomes import Completed, Failed, Outcome
+
+TEXT_CHARACTERS_MAX = 7_000  # Of an error or a traceback. Each may take four bytes.
+
+Gossip.compatible_transports.add("quorate")
+Mingle.compatible_transports.add("quorate")
+
+
+def worker_of(callback: Any) -> Any:
+    """Celery's `Consumer`, if *callback* is that of its task consumer. Otherwise None."""
+    on_decode_error = getattr(getattr(callback, "__self__", None), "on_decode_error", None)
+    worker = getattr(on_decode_error, "__self__", None)
+    return worker if isinstance(worker, Consumer) else None
+
+
+def is_reconnecting(worker: Any) -> bool:
+    """Whether the worker's running tasks go on although it closes its connection."""
+    return worker is not None and worker.controller.blueprint.state == RUN
+
+
+def outcome_without_request(delivery: Delivery) -> Outcome:
+    """Why a worker has acknowledged a message that it has not accepted."""
+    if delivery.envelope is not None and delivery.envelope.headers.get("id") in state.revoked:
+        return REVOKED
+    return Failed("the worker cannot decode the message; see its log", retry=False)
+
+
+class _Reporting(Request):
+    delivery: Delivery
+    _is_requeued = _is_revoking = False
+
+    def execute_using_pool(self, pool: Any, **options: Any) -> Any:
+        match self.delivery.obstacle:
+            case None:
+                self.delivery.is_in_pool = True
+                return super().execute_using_pool(pool, **options)
+            case Obstacle.REVOKED:
+                if not self.revoked():
+                    self._announce_revoked("revoked", False, None, False)
+            case Obstacle.STARTED_BEFORE:
+                self._end_lost_run()
+            case Obstacle.LEASE_ENDED:
+                state.task_ready(self)
+                self.delivery.end(RETURNED)
+        raise TaskRevokedError(self.id)  # The worker then frees the place in its pool.
+
+    def on_accepted(self, *args: Any, **options: Any) -> None:
+        self.delivery.has_started = True
+        if not self.task.acks_late:
+            self.delivery.holder.mark_soon(self.delivery)
+        super().on_accepted(*args, **options)
+
+    def on_success(self, ended: Any, **options: Any) -> None:
+        try:
+            super().on_success(ended, **options)
+        except BaseException as error:
+            self._end(_outcome_of(error))
+            raise
+        has_failed, shown, _ = ended
+        if not has_failed:
+            result = encodable(shown)
+            self._end(Completed(result, 4 * len(result)))
+
+    def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
+        error = exc_info.exception
+        error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        try:
+            super().on_failure(exc_info, *args, **options)
+        except ClusterUnavailable:  # The next worker stores the failure.
+            self.delivery.end(RETURNED)
+            raise
+        finally:
+            if self.acknowledged or not isinstance(error, TimeLimitExceeded):
+                self._end(_outcome_of(error, exc_info.traceback))
+
+    def on_timeout(self, soft: bool, timeout: float) -> None:
+        try:
+            super().on_timeout(soft, timeout)
+        finally:
+            if not soft:
+                self._end(_outcome_of(TimeLimitExceeded(timeout)))
+
+    def reject(self, requeue: bool = False) -> None:
+        self._is_requeued |= requeue and not self.acknowledged
+        super().reject(requeue)
+
+    def _announce_revoked(self, *args: Any) -> None:
+        # With gevent, the killed task reports a success while the revocation is being stored.
+        self._is_revoking = True
+        try:
+            super()._announce_revoked(*args)
+        finally:
+            self.delivery.end(REVOKED if self.acknowledged else RETURNED)
+
+    def __del__(self) -> None:
+        """Free the slot of a request that Celery has dropped without an outcome."""
+        if not self.delivery.has_ended:
+            self._end(Failed("the worker has dropped the task; see its log", retry=False))
+
+    def _end(self, outcome: Outcome) -> None:
+        if not self._is_revoking:
+            self.delivery.end(outcome if self.acknowledged and not self._is_requeued else RETURNED)
+
+    def _end_lost_run(self) -> None:
+        backend = self.task.backend
+        stored = backend.get_task_meta(self.id) if isinstance(backend, Backend) else {}
+        if stored.get("status") == states.SUCCESS:
+            backend.mark_as_done(self.id, stored["result"], self._context, store_result=False)
+            self.acknowledge()
+            self.on_success((False, repr(stored["result"])[: self.task.resultrepr_maxsize], 0.0))
+            return
+        self.acknowledge()
+        try:
+            raise WorkerLostError("the worker was lost while it ran this task")  # noqa: TRY301
+        except WorkerLostError:
+            self.on_failure(ExceptionInfo())
+
+
+def _outcome_of(error: BaseException, traceback: str | None = None) -> Outcome:
+    name = type(error).__name__
+    text = encodable(f"{name}: {error}".removesuffix(": "))[:TEXT_CHARACTERS_MAX]
+    if isinstance(error, Retry | Ignore):  # A retry or a replacement is another task.
+        return Completed(text, 4 * len(text))
+    exception = {"type": name, "traceback": encodable(traceback or text)[-TEXT_CHARACTERS_MAX:]}
+    return Failed(text, retry=False, exception=exception)
+
+
+@lru_cache(maxsize=4_096)  # Celery makes a class for each task type and connection.
+def _reporting(kind: type) -> type:
+    return type(kind.__name__, (_Reporting, kind), {})
+
+
+def _follow(request: Any, **_: object) -> None:
+    delivery = request.message.delivery_tag
+    if isinstance(delivery, Delivery):
+        delivery.has_request = True
+        request.delivery = delivery
+        request.__class__ = _reporting(request.__class__)
+
+
+signals.task_received.connect(_follow, weak=False)

@@ -1,0 +1,205 @@
+"""The kombu transport: translates AMQP's methods, as far as Celery uses them."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from functools import cached_property
+from importlib.metadata import version
+from typing import Any, Self
+
+from amqp.protocol import queue_declare_ok_t
+from kombu.transport import base
+
+from quorate.celery.address import address_of, without_token
+from quorate.celery.bindings import Binding, bindings_of
+from quorate.celery.consumers import Consumer, Consumers
+from quorate.celery.inbox import Inbox
+from quorate.celery.link import ClusterUnavailable, link_to
+from quorate.celery.messages import SENT, Envelope, Object
+from quorate.celery.publisher import CONTROL, Publisher
+from quorate.gateway.wire.ids import new_id
+
+CONNECT_SECONDS = 4.0
+PURGE_POLL_SECONDS = 0.05
+EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
+
+
+class Channel(base.StdChannel):
+    """kombu passes many arguments by name, so they have its names."""
+
+    def __init__(self, connection: Transport) -> None:
+        self.connection = connection
+        self.channel_id = len(connection.channels) + 1
+        self._link = connection.link
+        self._bindings = bindings_of(self._link)
+        self._publisher = Publisher(self._link)
+        self._temporary: set[str] = set()  # The queues that end with their consumer.
+
+    @cached_property
+    def _consumers(self) -> Consumers:
+        return Consumers(self, self._link, self.connection.inbox)
+
+    def close(self) -> None:
+        if self in self.connection.channels:
+            self.connection.channels.remove(self)
+            self._publisher.flush()
+            if "_consumers" in vars(self):
+                self._consumers.close()
+
+    # Exchanges and queues.
+
+    def exchange_declare(self, exchange: str, **options: Any) -> None:
+        kind = options.get("type") or "direct"
+        if kind not in EXCHANGE_TYPES:
+            raise ValueError(f"the exchange {exchange} must be direct, topic or fanout, not {kind}")
+        self.connection.exchange_types[exchange] = kind
+
+    def queue_declare(self, queue: str = "", passive: bool = False, **options: Any) -> Any:
+        queue = queue or new_id()
+        if passive:
+            found = self._link.run(self._link.client.queue, self._link.address.queue(queue))
+            return queue_declare_ok_t(queue, found["depth"]["pending"], 0)
+        if options.get("auto_delete") or options.get("exclusive"):
+            self._temporary.add(queue)
+        return queue_declare_ok_t(queue, 0, 0)
+
+    def queue_bind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
+        binding = self._binding(queue, exchange, routing_key)
+        is_temporary = queue in self._temporary and binding.type != "direct"
+        if is_temporary or exchange.endswith((CONTROL, "celeryev")):
+            self._consumers.listen(binding)
+        else:
+            self._link.run(self._bindings.add, binding)
+
+    def queue_unbind(self, queue: str, exchange: str, routing_key: str = "", **_: object) -> None:
+        self._link.run(self._bindings.remove, self._binding(queue, exchange, routing_key))
+
+    def queue_purge(self, queue: str, **_: object) -> int:
+        link = self._link
+        operation = link.run(link.client.purge_queue, link.address.queue(queue))
+        while not (progress := link.run(link.client.operation, operation))["finished"]:
+            time.sleep(PURGE_POLL_SECONDS)
+        return int(progress["done"])
+
+    def queue_delete(self, queue: str, **options: object) -> None:
+        if queue in self._consumers.listeners:
+            self._consumers.stop_listening(queue)
+        elif not (options.get("if_empty") or options.get("if_unused")):
+            self._link.run(self._bindings.remove_queue, queue)
+            self.queue_purge(queue)
+
+    def _binding(self, queue: str, exchange: str, routing_key: str | None) -> Binding:
+        kind = self.connection.exchange_types.get(exchange, "direct")
+        return Binding(exchange, kind, routing_key or "", queue)
+
+    # Publishing.
+
+    def prepare_message(
+        self,
+        body: str | bytes,
+        priority: int | None,
+        content_type: str,
+        content_encoding: str,
+        headers: Object | None,
+        properties: Object,
+    ) -> Envelope:
+        properties.setdefault(SENT, new_id())  # kombu passes the same object when it tries again.
+        properties["priority"] = priority or 0
+        return Envelope(body, content_type, content_encoding, headers or {}, properties)
+
+    def basic_publish(
+        self, message: Envelope, exchange: str | None, routing_key: str | None, **_: object
+    ) -> None:
+        self._publisher.publish(Envelope(*message[:5], exchange or "", routing_key or ""))
+
+    # Consuming.
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: object
+    ) -> str:
+        self._consumers.add(queue, Consumer(consumer_tag, callback, no_ack))
+        if options.get("nowait"):  # More queues may follow.
+            self.connection.inbox.put_urgent(self._consumers.adjust)
+        else:
+            self._consumers.adjust()
+        return consumer_tag
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        self._consumers.cancel(consumer_tag)
+
+    def basic_qos(self, _size: int = 0, prefetch_count: int = 0, *_: object, **__: object) -> None:
+        self._consumers.set_prefetch_count(prefetch_count)
+
+    def message_to_python(self, message: Any) -> Any:
+        return message
+
+    def basic_ack(self, delivery_tag: Any, **_: object) -> None:
+        self._consumers.acknowledge(delivery_tag)
+
+    def basic_reject(self, delivery_tag: Any, requeue: bool = False) -> None:
+        self._consumers.reject(delivery_tag, requeue=requeue)
+
+    def basic_get(self, *_: object, **__: object) -> None:
+        raise NotImplementedError(
+            "Quorate has no basic_get: use a consumer, and the result backend quorate:// for rpc://"
+        )
+
+
+class Transport(base.Transport):
+    """One kombu connection. It owns no socket to a node: see `link.py`."""
+
+    driver_type = driver_name = "quorate"
+    can_parse_url = True
+    implements = base.Transport.implements.extend(asynchronous=True, exchange_type=EXCHANGE_TYPES)
+    connection_errors = (ClusterUnavailable, *base.Transport.connection_errors)
+    recoverable_connection_errors = connection_errors
+
+    def __init__(self, client: Any, **options: object) -> None:
+        super().__init__(client, **options)
+        address = address_of(";".join([*client.alt, client.hostname]))
+        # `celery inspect stats` shows all fields of the connection except the password.
+        client.password = address.token or client.password
+        client.hostname = without_token(client.hostname)
+        client.alt, client.cycle = list(map(without_token, client.alt)), None
+        self.link = link_to(replace(address, token=client.password))
+        self.channels: list[Channel] = []
+        self.exchange_types: dict[str, str] = {}
+        self._hub: Any = None
+
+    @cached_property
+    def inbox(self) -> Inbox:
+        return Inbox()
+
+    def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
+        token = self.link.address.token
+        return uri.replace("://", f"://:{token if include_password else mask}@", 1 if token else 0)
+
+    def driver_version(self) -> str:
+        return version("quorate")
+
+    def establish_connection(self) -> Self:
+        seconds = self.client.connect_timeout or CONNECT_SECONDS
+        self.link.run(self.link.client.call, "access", patience_seconds=seconds)
+        return self
+
+    def close_connection(self, _connection: object) -> None:
+        for channel in list(self.channels):
+            channel.close()
+        if self._hub is not None:
+            self._hub.remove(self.inbox.fileno())
+            self._hub = None
+
+    def create_channel(self, _connection: object) -> Channel:
+        self.channels.append(Channel(self))
+        return self.channels[-1]
+
+    def close_channel(self, channel: Channel) -> None:
+        channel.close()
+
+    def drain_events(self, _connection: object, timeout: float | None = None) -> None:
+        self.inbox.run_one(timeout)
+
+    def register_with_event_loop(self, _connection: object, hub: Any) -> None:
+        self._hub = hub
+        hub.add_reader(self.inbox.fileno(), self.inbox.run_some)

@@ -1,0 +1,57 @@
+"""Serialized results in the store. One that is too large for a key is a list of further keys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.celery.link import Link
+from quorate.gateway.client.store import Entry, Written
+from quorate.gateway.wire.ids import new_id
+
+PART_BYTES = 1_000_000
+
+Value = str | bytes
+
+
+class Values:
+    """One bucket."""
+
+    def __init__(self, link: Link, name: str) -> None:
+        self.bucket = link.bucket(name)
+        self._parts = link.bucket("parts")
+
+    async def put(self, key: str, value: Value, **options: Any) -> Written:
+        """Store *value*, with the options of `Bucket.put`."""
+        content = value.encode() if isinstance(value, str) else value
+        if len(content) <= PART_BYTES:
+            return await self.bucket.put(key, value, **options)
+        starts = {new_id(): start for start in range(0, len(content), PART_BYTES)}
+        for part, start in starts.items():
+            await self._parts.put(part, content[start : start + PART_BYTES], **options)
+        return await self.bucket.put(key, list(starts), **options)
+
+    async def get_many(self, keys: list[str]) -> list[Value | None]:
+        found = await self.bucket.get_many(keys)
+        return [await self.whole(found[key]) if key in found else None for key in keys]
+
+    async def whole(self, entry: Entry) -> Value | None:
+        """The value of *entry*, or None if any of it is gone."""
+        value: Value | list[str] | None = entry.value
+        if not isinstance(value, list):
+            return value
+        parts = await self._parts.get_many(value)
+        return b"".join(parts[key].value for key in value) if len(parts) == len(value) else None
+
+    async def delete(self, key: str) -> None:
+        if entry := await self.bucket.get(key):
+            await self.bucket.delete(key)
+            await self._delete_parts(entry)
+
+    async def clear(self) -> None:
+        async for entry in self.bucket.entries():
+            await self._delete_parts(entry)
+        await self.bucket.clear()
+
+    async def _delete_parts(self, entry: Entry) -> None:
+        for key in entry.value if isinstance(entry.value, list) else ():
+            await self._parts.delete(key)

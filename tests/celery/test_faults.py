@@ -1,0 +1,132 @@
+"""Celery while nodes and workers are killed."""
+
+import os
+import signal
+import time
+
+import pytest
+from celery import chord, exceptions
+
+from tests.celery.conftest import LEASE_SECONDS, POOLS, WAIT, kill
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+
+def replace_leader(cluster):
+    leader = cluster.run(cluster.wait_ready())
+    cluster.run(cluster.kill(leader))
+    cluster.run(cluster.start_node(leader))
+
+
+@pytest.mark.parametrize("pool", POOLS)
+def test_a_chord_of_1000_survives_killed_leaders_and_workers(cluster, make_site, pool):
+    site = make_site(cluster.urls, task_acks_late=True)
+
+    def members():
+        for number in range(1_000):
+            if number == 500:
+                replace_leader(cluster)
+            yield site.job("add", number, 1)
+
+    body = chord(members(), site.job("total"), app=site.app).delay()
+
+    def wait_for_more():
+        start = site.client.health()["completed_tasks"]
+        until(lambda: site.client.health()["completed_tasks"] > start + 50)
+
+    for _ in range(2):
+        worker = site.worker(pool)
+        wait_for_more()
+        replace_leader(cluster)
+        wait_for_more()
+        kill(worker)
+    site.worker(pool)
+
+    assert body.get(2 * WAIT, follow_parents=False) == sum(range(1, 1_001))
+    tasks = site.tasks(type="jobs.add")
+    assert len(tasks) == 1_000
+    assert any(each["deliveries"] > 1 for each in tasks)
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["early", "late"])
+def test_the_body_runs_although_the_last_member_dies(cluster, make_site, is_late):
+    site = make_site(cluster.urls, task_acks_late=is_late)
+    body = chord([site.job("add", 1, n) for n in (1, 2)], site.job("deadly_total")).delay()
+    assert site.worker().wait(WAIT) == -signal.SIGKILL
+    site.worker()
+
+    assert body.get(WAIT) == 5
+
+
+def test_a_task_that_was_acknowledged_early_does_not_run_again(cluster, make_site):
+    site = make_site(cluster.urls)
+    worker, result = site.worker(), site.holding("once")
+    until(lambda: site.client.task(result.id)["progress"])
+    kill(worker)
+    site.worker()
+
+    with pytest.raises(exceptions.WorkerLostError):
+        result.get(WAIT)
+    assert (site.ended(result)["status"], site.runs("once")) == ("failed", 1)
+
+    site.release("once")
+    site.client.retry(result.id)
+    assert site.ended(result)["status"] == "completed"
+
+
+@pytest.mark.parametrize("pool", POOLS)
+def test_a_task_that_holds_the_gil_for_three_leases_runs_once(cluster, make_site, pool):
+    site = make_site(cluster.urls, task_acks_late=True)
+    site.worker(pool)
+
+    # A new leader declares no worker lost in its first 15 s.
+    task = site.ended(site.job("hold_the_gil", 15 + 3 * LEASE_SECONDS).delay())
+
+    assert (task["status"], task["deliveries"], site.runs("gil")) == ("completed", 1, 1)
+
+
+def test_a_worker_goes_on_after_its_session_has_ended(cluster, make_site):
+    site = make_site(cluster.urls, task_acks_late=True)
+    worker = site.worker("prefork", "-c", "1")
+    site.holding("first")
+    reserved = site.job("note", "reserved").delay()
+    until(lambda: (site.app.control.inspect().reserved() or {}).get(worker.name))
+    os.killpg(worker.pid, signal.SIGSTOP)
+    until(lambda: site.client.task(reserved.id)["status"] == "pending")
+    os.killpg(worker.pid, signal.SIGCONT)
+    until(lambda: len(site.client.workers()) == 2)
+    site.release("first")
+
+    assert (site.ended(reserved)["status"], site.runs("reserved")) == ("completed", 1)
+
+
+def test_a_chain_waits_for_the_end_of_a_long_outage(cluster, make_site, tmp_path):
+    site = make_site(cluster.urls)
+    site.worker("prefork", "--logfile=worker.log")
+    result = (site.job("hold", "first") | site.job("add", "!")).delay()
+    until(lambda: site.runs("first"))
+    cluster.run(cluster.kill_all())
+    site.release("first")
+    until(lambda: "waits for the cluster" in (tmp_path / "worker.log").read_text())
+    cluster.run(cluster.start())
+
+    assert (result.get(WAIT), site.runs("first")) == ("first!", 1)
+
+
+def test_countdowns_and_revocations_survive_the_restart_of_everything(cluster, make_site):
+    site = make_site(cluster.urls)
+    worker, due = site.worker(), time.time() + 15
+    kept, revoked = (site.job("note", name, countdown=15).delay() for name in ("kept", "revoked"))
+    kill(worker)
+    waiting = site.job("note", "revoked").delay()
+    site.app.control.revoke([revoked.id, waiting.id])
+    cluster.run(cluster.kill_all())
+    cluster.run(cluster.start())
+    site.worker()
+
+    assert kept.get(WAIT) >= due
+    for each in (revoked, waiting):
+        with pytest.raises(exceptions.TaskRevokedError):
+            each.get(WAIT)
+    assert (site.runs("kept"), site.runs("revoked")) == (1, 0)
