@@ -1,4 +1,4 @@
-"""Starts three nodes of Quorate, RabbitMQ or NATS on free ports of the loopback interface.
+"""Starts three nodes of Quorate, RabbitMQ or NATS, or one Redis, on free loopback ports.
 
 The nodes use neither the settings nor the data of a service that is installed on the host.
 """
@@ -84,6 +84,17 @@ def start_nats(processes: Processes) -> list[Node]:
         nodes.append(Node(processes.start(name, command), place.http_port))
         processes.wait_for(name, partial(_connect, place.http_port))
     return nodes
+
+
+def start_redis(processes: Processes, *, syncs: bool) -> list[Node]:
+    """Start one server, which either syncs each write or uses no disk."""
+    ((port, _),) = _reserve(processes, 1).values()
+    command = [find_program("redis-server"), "--bind", HOST, "--port", port, "--save", ""]
+    if syncs:
+        command += ["--appendonly", "yes", "--appendfsync", "always"]
+    node = Node(processes.start("redis", command), port)
+    processes.wait_for("Redis", partial(_connect, port))
+    return [node]
 
 
 def start_rabbitmq(processes: Processes) -> list[Node]:

@@ -60,3 +60,9 @@ def test_every_figure_of_large_workflows_is_measured() -> None:
 
     assert done.stdout, done.stderr
     assert len(json.loads(done.stdout)["results"]) == 7
+
+
+def test_celery_is_measured() -> None:
+    done = run("celery_brokers.py", "--systems", "quorate", "--rounds", "1", "--tasks", "20")
+
+    assert done.stdout.count("| quorate |") == 2, done.stderr
