@@ -1,0 +1,16 @@
+"""The archive in simulated clusters. `test_bugs.py` hunts its planted bugs."""
+
+from dataclasses import replace
+
+import pytest
+
+from quorate.chaos.simulation.plan import draw
+from quorate.chaos.simulation.runner import Verdict, simulate
+
+
+@pytest.mark.slow
+def test_archived_tasks_outlast_faults():
+    report = simulate(replace(draw(7, profile="archive"), block_rows=2))
+
+    assert (report.verdict, report.violations) == (Verdict.HELD, ())
+    assert report.happened["blocks written"] >= 5
