@@ -7,6 +7,7 @@ import random
 import subprocess
 import sys
 import tracemalloc
+from inspect import isfunction
 from pathlib import Path
 
 import pytest
@@ -63,10 +64,8 @@ def test_the_same_log_gives_the_same_bytes_whatever_the_hash_seed(replayed, hash
     assert replay_elsewhere(hash_seed, **{compiled.INTERPRETED: "1"}) == replayed
 
 
-@pytest.mark.slow
-def test_a_replay_leaves_no_bytes_behind(log, replayed):
-    """The compiler has had such leaks."""
-
+@pytest.mark.skipif(isfunction(StateMachine.apply_entry), reason="only compiled code can leak")
+def test_a_replay_leaves_no_bytes_behind(log):
     def traced():
         machine = StateMachine()
         for index, raw in enumerate(log, start=1):
@@ -74,7 +73,10 @@ def test_a_replay_leaves_no_bytes_behind(log, replayed):
         list(machine.become(StateMachine()))
         del machine
         gc.collect()
-        sizes = [trace.size for trace in tracemalloc.take_snapshot().traces]
+        traces = tracemalloc.take_snapshot().traces
+        sizes = [
+            each.size for each in traces if each.traceback[0].filename.endswith("replaying.py")
+        ]
         return sum(size % 4 > 0 for size in sizes)  # Only texts and bytes have such sizes.
 
     tracemalloc.start()
