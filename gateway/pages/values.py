@@ -57,7 +57,7 @@ async def _answer(request: web.Request, service: Service, shape: Shape) -> web.S
     task_id, reading = TASK_ID.read(request.match_info["id"]), queries.reading_of(members)
     query = GetChunk(task_id, 0, shape is _OF_RESULT, members.get(STEP, None))
     with service.transfers.responses.taken():
-        answered = await read_chunk(service, query, reading)
+        answered = await read_chunk(service, query, reading, is_stream=True)
         response = web.StreamResponse(headers=read_headers(answered, reading))
         response.content_type = _media_for(request, answered.value)
         await response.prepare(request)
@@ -92,7 +92,8 @@ async def _send(
         if number is None:
             return b""
         if number:
-            chunk = (await read_chunk(service, replace(query, number=number), queries.STALE)).value
+            wanted = replace(query, number=number)
+            chunk = (await read_chunk(service, wanted, queries.STALE, is_stream=True)).value
         if service.is_stopping or chunk.digest != first.digest:
             raise ConnectionResetError("the node is stopping, or the value was replaced")
         return chunk.content or b""

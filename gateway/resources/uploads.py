@@ -81,7 +81,7 @@ async def add_chunk(call: Call, body: Members) -> Reply[UploadResponse]:
     if body[RESULT_OF] is not None and (caller := current_caller()) is not None:
         caller.check_roles(WORK)  # No quota limits a result.
     command = AddChunk(owner(), body[ID], body[NUMBER], body[CONTENT], body[RESULT_OF])
-    committed = await commit_chunk(call.service, command)
+    committed = await commit_chunk(call.service, command, is_stream=False)
     size, digest = committed.reply
     return Reply(
         {"upload": tickets.written(body[ID], digest), "size": size},
@@ -114,7 +114,7 @@ async def drop_upload(call: Call, body: Members) -> Reply[SuccessResponse]:
 async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkResponse]:
     """Get one chunk of a task's data or result."""
     wanted = GetChunk(task_id, query[WANTED], query[OF], query.get(STEP, None))
-    answered = await read_chunk(call.service, wanted, queries.reading_of(query))
+    answered = await read_chunk(call.service, wanted, queries.reading_of(query), is_stream=False)
     chunk = answered.value
     shown: ChunkResponse = {
         "content": chunk.content,
@@ -126,7 +126,9 @@ async def task_chunk(call: Call, task_id: str, query: Members) -> Reply[ChunkRes
     return Reply(shown, headers=read_headers(answered))
 
 
-async def read_chunk(service: Service, query: GetChunk, reading: Reading) -> Answered[Chunk]:
+async def read_chunk(
+    service: Service, query: GetChunk, reading: Reading, *, is_stream: bool
+) -> Answered[Chunk]:
     """Read a chunk when it is its turn.
 
     Raises:
@@ -134,7 +136,7 @@ async def read_chunk(service: Service, query: GetChunk, reading: Reading) -> Ans
     """
     # A reader that waits for the leader or for an index must not hold up the others.
     await service.replica.wait_readable(*reading, service.timeout_seconds)
-    async with service.transfers.reading.turn():
+    async with service.transfers.reading.turn(is_stream=is_stream):
         answered = await service.read(query, queries.STALE)
     chunk = known(answered.value, "task", query.task_id, {})
     if chunk.content is None:

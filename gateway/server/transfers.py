@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.gateway.schema.problems import Problem
 
 STREAMS_MAX = 32  # HTTP requests in each direction. Each holds up to 4 MiB.
-WAITING_MAX = 128  # Chunks that wait for their turn.
-WAIT_SECONDS_MAX = 4.0  # Together with a commit, this is less than a client waits for an answer.
+WAITING_MAX = 128  # Calls that wait for their turn.
+# How long a chunk waits for its turn. A call can go to another node, but a stream would be lost.
+CALL_SECONDS = 4.0
+STREAM_SECONDS = 60.0
 REST_FACTOR = 2  # A rest is this many times as long as its step.
 # The longest rests. A step's time includes other work, so they would grow with the load.
 WRITE_REST_SECONDS = 0.02
@@ -57,14 +59,15 @@ class Lane:
         self._waiting = Places(WAITING_MAX, "chunks")
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def turn(self, *, is_stream: bool) -> AsyncIterator[None]:
         """Run one step, or raise the problem `overloaded`."""
+        seconds = STREAM_SECONDS if is_stream else CALL_SECONDS
         try:
-            with self._waiting.taken():
-                async with asyncio.timeout(WAIT_SECONDS_MAX):
+            with nullcontext() if is_stream else self._waiting.taken():
+                async with asyncio.timeout(seconds):
                     await self._lock.acquire()
         except TimeoutError:
-            said = f"a chunk has waited {WAIT_SECONDS_MAX:g} s for its turn: retry later"
+            said = f"a chunk has waited {seconds:g} s for its turn: retry later"
             raise Problem("overloaded", said) from None
         began = self._loop.time()
         try:

@@ -26,9 +26,11 @@ def owner() -> str:
     return "" if caller is None else caller.name
 
 
-async def commit_chunk(service: Service, command: AddChunk) -> Committed[Uploaded]:
+async def commit_chunk(
+    service: Service, command: AddChunk, *, is_stream: bool
+) -> Committed[Uploaded]:
     """Like `Service.propose`, when it is the chunk's turn."""
-    async with service.transfers.writing.turn():
+    async with service.transfers.writing.turn(is_stream=is_stream):
         return await service.propose(command)
 
 
@@ -101,5 +103,5 @@ class RequestUpload:
         self._chunks += 1
         for _ in range(TRIES_MAX - 1):
             with suppress(NotCommitted, OutcomeUnknown):
-                return await commit_chunk(self._service, command)
-        return await commit_chunk(self._service, command)
+                return await commit_chunk(self._service, command, is_stream=True)
+        return await commit_chunk(self._service, command, is_stream=True)

@@ -13,11 +13,13 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.client.submissions import Submission
 from quorate.gateway.proxy.proxy import create_proxy
-from quorate.gateway.server import uploads
+from quorate.gateway.server import transfers, uploads
 from quorate.gateway.server.listener import serve
 from quorate.gateway.wire.encoding import Format, decode, encode
 from quorate.gateway.wire.ids import new_id
 from quorate.node.local.cluster import wait_until
+from tests.gateway.conftest import serve_replica
+from tests.gateway.server.test_bodies import begun
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -131,3 +133,22 @@ async def test_the_proxy_passes_large_values_on(url):
             assert await get(http, f"/tasks/{task['id']}/data") == [LARGE] * 2
     finally:
         await proxy.cleanup()
+
+
+async def test_a_request_that_breaks_off_frees_its_place_and_its_upload(replica, monkeypatch):
+    monkeypatch.setattr(transfers, "STREAMS_MAX", 1)
+    runner = await serve_replica(replica)
+    url, body = f"http://127.0.0.1:{runner.addresses[0][1]}", {"type": "t", "data": LARGE}
+
+    async def has_begun():
+        return bool(replica.machine.state.of(Uploads).by_name)
+
+    async with aiohttp.ClientSession(url) as http:
+        async with begun(url, length=9 << 20, sent=b'{"data":"' + b"x" * 1_200_000):
+            await wait_until(has_begun, what="the first chunk", timeout_seconds=10)
+            meanwhile, _ = await post(http, "/tasks", body)
+        await nothing_is_left(replica)
+        afterwards, _ = await post(http, "/tasks", body)
+    await runner.cleanup()
+
+    assert (meanwhile, afterwards) == (429, 201)

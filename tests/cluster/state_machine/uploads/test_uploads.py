@@ -11,10 +11,11 @@ from quorate.cluster.state_machine.new_task import NewTask, Notify
 from quorate.cluster.state_machine.payloads import CHUNK_BYTES, CHUNKS_MAX
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.tasks.commands import Complete, Submit
+from quorate.cluster.state_machine.tasks.commands import Complete, Retry, Submit
 from quorate.cluster.state_machine.uploads.changes import KEPT_MS, RESULTS_MAX, AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import GetChunk
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.copying import copy_of
 
 CHUNKS = (b"a" * 1_000, b"b" * 1_000, b"end")
@@ -164,3 +165,24 @@ def test_other_bodies_are_one_chunk(newest):
     (told,) = newest.leases()
     assert read(newest, is_result=True) == CHUNKS[:1]
     assert read(newest, told.task_id) == (told.payload,)
+
+
+def test_an_archived_task_keeps_its_large_values():
+    driver = Archiving()
+    driver.worker(slots=2, takes_large=True)
+    ticket = upload(driver)
+    submit(driver, ticket)
+    submit(driver, upload(driver), "b")
+    complete(driver, upload(driver, chunks=CHUNKS[1:]))
+    driver.fail("b", retry=False)
+    driver.submit("c", "d")  # They fill the two blocks.
+    driver.complete("c")
+    driver.fail("d", retry=False)
+    driver.after(1_000)
+    driver.machine = copy_of(driver.machine)
+
+    assert [driver.is_archived(each) for each in "ab"] == [True, True]
+    assert (read(driver), read(driver, is_result=True)) == (CHUNKS, CHUNKS[1:])
+    assert submit(driver, ticket).tasks[0].is_duplicate
+    driver.do(Retry("b"))
+    assert [lease.payload_bytes for lease in driver.leases()] == [2_003]
