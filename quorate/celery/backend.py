@@ -8,8 +8,8 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial
 from typing import Any
 
 from celery import exceptions, maybe_signature, states
@@ -18,6 +18,7 @@ from celery.result import GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
 from kombu.utils.compat import detect_environment
 
+from quorate.celery import groups  # noqa: F401 - It makes Celery call `read_together`.
 from quorate.celery.address import address_of, valid_name
 from quorate.celery.chords import KEPT_SECONDS, Chord
 from quorate.celery.link import ClusterUnavailable, link_to
@@ -60,6 +61,17 @@ class Backend(KeyValueStoreBackend):
     def mget(self, keys: Iterable[str]) -> list[Value | None]:
         return self._link.run(self._results.get_many, list(map(valid_name, keys)))
 
+    @contextmanager
+    def read_together(self, results: Any) -> Iterator[None]:
+        """Read a group's results in one request, and answer `get` from it in this context."""
+        unknown = (e for e in _leaves_of(results) if not e._cache and e.backend is self)
+        keys = [self.get_key_for_task(each.id) for each in unknown]
+        token = _just_read.set(dict(zip(keys, self.mget(keys), strict=True)))
+        try:
+            yield
+        finally:
+            _just_read.reset(token)
+
     def set(self, key: str, value: Value) -> None:
         self._put(key, value, self.expires)
 
@@ -95,9 +107,6 @@ class Backend(KeyValueStoreBackend):
     ) -> Any:
         if waiter := self._waiters.pop(result.id, None):
             waiter.kill(block=False)
-        look = options.get("on_interval")  # Without `follow_parents`, an empty promise.
-        if result.parent is not None and look and getattr(look, "fun", None):
-            options["on_interval"] = partial(self._with_parents_read, result, look)
         for _ in self._as_they_end([result], **options):
             pass
         return result.maybe_throw(propagate=propagate, callback=callback)
@@ -118,15 +127,6 @@ class Backend(KeyValueStoreBackend):
         if not weak and detect_environment() == "gevent":
             self._waiters[result.id] = sys.modules["gevent"].spawn(self._fulfil, result)
         return result
-
-    def _with_parents_read(self, result: Any, look: Callable[[], object]) -> None:
-        """Celery would read the members of a chord one by one, each time that it looks."""
-        keys = [self.get_key_for_task(e.id) for e in _leaves_of(result._parents()) if not e._cache]
-        token = _just_read.set(dict(zip(keys, self.mget(keys), strict=True)))
-        try:
-            look()
-        finally:
-            _just_read.reset(token)
 
     def _fulfil(self, result: Any) -> None:
         self._waiters.pop(result.id, None)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
+from functools import partial
 from uuid import UUID, uuid5
 
 from quorate.celery.bindings import bindings_of
+from quorate.celery.groups import send_soon
 from quorate.celery.link import Link
 from quorate.celery.messages import SENT, Envelope, Object, own_id, submission_of
 from quorate.celery.revocations import Revocations
@@ -59,7 +61,11 @@ class Publisher:
 
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
-        self._link.run(self._store, task, envelope.headers, spare_id)
+        send = partial(self._store, task, envelope.headers, spare_id)
+        if "key" in task:  # Concurrent requests may change their order when a node fails.
+            self._link.run(send)
+        else:
+            send_soon(self._link, send)
 
     async def _store(self, task: Object, headers: Object, spare_id: str) -> None:
         call, extras = self._link.client._caller.call, {"prefer": MINIMAL}

@@ -58,6 +58,19 @@ def test_arguments_and_results_arrive_unchanged(site, options, text):
     assert site.job("add", text, "!", **options).delay().get(WAIT) == text + "!"
 
 
+def test_a_group_is_stored_when_it_returns_or_else_raises(site):
+    queue = f"{site.prefix}.short"
+    site.client.set_queue(queue, max_length=5)
+
+    def submit_three():
+        group([site.job("add", n, n, queue="short") for n in range(3)]).delay()
+
+    submit_three()
+    assert site.client.queue(queue)["depth"]["pending"] == 3
+    with pytest.raises(exceptions.OperationalError, match="queue_full"):
+        submit_three()
+
+
 def test_a_retry_is_another_task_that_the_id_finds(site):
     result = site.job("retry_once").delay()
 
