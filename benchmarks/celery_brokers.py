@@ -61,7 +61,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tasks", type=int, default=2_000, help="in each measurement")
+    parser.add_argument("--tasks", type=int, default=1_000, help="in each measurement")
     options = parser.parse_args()
     if options.rounds < 1 or options.tasks < 1 or options.tasks % max(PRODUCERS):
         parser.error(f"--rounds must be positive, and --tasks a multiple of {max(PRODUCERS)}")
