@@ -30,18 +30,19 @@ async def flood(url):
 async def test_a_flood_with_stalled_readers_causes_no_election_and_no_growth(start_cluster):
     cluster = await start_cluster(workers=0)
     term = (await cluster.view("node1"))["term"]
-    await asyncio.gather(*map(flood, cluster.urls))  # This fills the buffers.
     before = resident_bytes(cluster)
 
     async with aiohttp.ClientSession(headers={"Accept": "text/event-stream"}) as session:
         stalled = [await session.get(f"{url}/topics") for url in cluster.urls]
-        await asyncio.gather(*map(flood, cluster.urls))
+        for _ in range(3):
+            await asyncio.gather(*map(flood, cluster.urls))
         after = resident_bytes(cluster)
         for each in stalled:
             each.close()
 
     assert (await cluster.view("node1"))["term"] == term
-    assert max(new - old for old, new in zip(before, after, strict=True)) < 24 << 20
+    # Each node has taken 300 MB itself. Buffers and the allocator hold 30 to 70 MiB at any time.
+    assert max(new - old for old, new in zip(before, after, strict=True)) < 128 << 20
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ def test_hidden_arguments_appear_only_on_request(visit, quorate_cluster):
 
     for path in ("tasks", f"tasks/{task_id}"):
         tab = opened.open(path)
-        expect(tab.get_by_text("(hidden)")).to_be_visible()
+        expect(tab.get_by_text("(hidden)").first).to_be_visible()
         expect(tab.get_by_text("hunter2")).to_be_hidden()
     tab.get_by_text("Celery's message").click()
 
