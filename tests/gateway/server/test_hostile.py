@@ -218,7 +218,7 @@ async def test_a_wrong_method_is_told_the_right_ones(http: aiohttp.ClientSession
 async def test_no_route_fails_on_a_body_that_it_does_not_want(
     http: aiohttp.ClientSession, route: Route, body: bytes
 ) -> None:
-    path = route.path.format(id=new_id(), task_id=new_id(), name="q")
+    path = route.path.format(id=new_id(), task_id=new_id(), name="q", bucket="b", key="k")
     async with http.request(route.method, path, data=body) as answer:
         assert answer.status < 500
 
@@ -238,7 +238,7 @@ async def test_no_route_fails_on_a_body_that_it_does_not_want(
 async def test_a_wrong_type_is_told_of_its_field(
     http: aiohttp.ClientSession, route: Route, field: Field[Any]
 ) -> None:
-    path = route.path.format(id=new_id(), task_id=new_id(), name="q")
+    path = route.path.format(id=new_id(), task_id=new_id(), name="q", bucket="b", key="k")
     async with http.request(route.method, path, json={field.name: {"x": [[]]}}) as answer:
         problem = await answer.json(content_type=None)
 
@@ -255,7 +255,7 @@ async def test_a_wrong_type_is_told_of_its_field(
 async def test_a_write_takes_nothing_from_its_address(
     http: aiohttp.ClientSession, route: Route
 ) -> None:
-    path = route.path.format(id=new_id(), task_id=new_id(), name="q")
+    path = route.path.format(id=new_id(), task_id=new_id(), name="q", bucket="b", key="k")
     async with http.request(route.method, f"{path}?nope=1", data=b"") as answer:
         problem = await answer.json(content_type=None)
 
