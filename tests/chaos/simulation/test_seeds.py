@@ -75,7 +75,7 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
 
 def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
     plan = replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0)
-    simulation = Simulation(replace(plan, workflow_users=1, step_workers=2))
+    simulation = Simulation(replace(plan, workflow_users=3, step_workers=2))
     simulation.run_quietly()
 
     verdicts = check(simulation.evidence())
