@@ -71,7 +71,7 @@ class Finder:
             return None
         return (
             "install a compiled wheel (`make wheel`), reinstall with QUORATE_COMPILED=1, or run"
-            " `make compiled` in a clone; see docs/install.md"
+            " `make compiled` in a clone; see docs/guide/install.md"
         )
 
     def forgo(self) -> None:

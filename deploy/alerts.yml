@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/alerts.md says what each alert means and what to do.
+# Alert rules for Prometheus. docs/operating/alerts.md says what each alert means and what to do.
 #
 # Metrics of tasks, queues and workers are the same on every node, so `max by` counts them once.
 groups:

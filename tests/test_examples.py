@@ -63,7 +63,7 @@ def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
 def test_the_guide_quotes_the_application():
     source = (ROOT / "examples/newsletter/tasks.py").read_text()
 
-    quoted = "".join(snippets((ROOT / "docs/example.md").read_text())).splitlines()
+    quoted = "".join(snippets((ROOT / "docs/guide/example.md").read_text())).splitlines()
 
     assert quoted
     assert [line for line in quoted if line not in source] == []

@@ -1,4 +1,4 @@
-"""The examples of `docs/from-celery.md` run."""
+"""The examples of `docs/guide/from-celery.md` run."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from quorate import BlockingClient, Context, Handler, TaskFailed
 from quorate.node.testing.cluster import MemoryCluster
 
-PAGE = Path(__file__).resolve().parents[1] / "docs/from-celery.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs/guide/from-celery.md"
 
 
 @pytest.fixture

@@ -111,7 +111,7 @@ def test_numbers_and_lists_of_a_values_file_arrive_as_written(tmp_path):
 
 
 def test_the_certificate_of_the_page_covers_all_addresses():
-    page = (ROOT / "docs" / "kubernetes.md").read_text()
+    page = (ROOT / "docs/operating/kubernetes.md").read_text()
     table = page.partition("| name in the certificate |")[2].partition("\n\n")[0]
     texts = "".join([page, *((MANIFESTS / file).read_text() for file in RENDERED)])
 

@@ -32,14 +32,16 @@ def test_the_rules_fire_when_they_should() -> None:
 
 
 def test_each_alert_is_explained() -> None:
-    explained = re.findall(r"^### (\w+)$", (ROOT / "docs" / "alerts.md").read_text(), re.MULTILINE)
+    explained = re.findall(
+        r"^### (\w+)$", (ROOT / "docs/operating/alerts.md").read_text(), re.MULTILINE
+    )
 
     assert explained == re.findall(r"alert: (\w+)", RULES)
 
 
 @pytest.mark.parametrize("file", ["alerts.yml", "grafana.json"])
 def test_the_queries_use_metrics_that_exist(file: str) -> None:
-    documented = (ROOT / "docs" / "observing.md").read_text()
+    documented = (ROOT / "docs/reference/observing.md").read_text()
     used = set(re.findall(r"quorate_\w+?(?=_sum|_count|_bucket|\b)", queries(file)))
 
     assert used

@@ -13,7 +13,7 @@ classes, each derived from the previous one:
     Replicator      what a leader sends, and the acknowledgements   log_replication.py
     Engine          dispatches messages and applies entries         this file
 
-pysyncobj by itself loses acknowledged writes. `docs/raft.md` lists its defects as D1 to D19. Where
+pysyncobj by itself loses acknowledged writes. `raft.md` lists its defects as D1 to D19. Where
 a method works around a defect, a comment gives that number.
 """
 

@@ -1,7 +1,7 @@
 """What a follower accepts from its leader: entries, commits, heartbeats, and a snapshot's position.
 
 pysyncobj would truncate entries that it must keep, and commit entries too early. To prevent this,
-every append message is rewritten here (defects D1, D2, D4 and D11 in `docs/raft.md`). Builds on
+every append message is rewritten here (defects D1, D2, D4 and D11 in `raft.md`). Builds on
 `elections.py`.
 """
 
@@ -158,7 +158,7 @@ class Follower(Elector):
     def truncate(self, index: int) -> None:
         """Delete the entries from *index* on, but only if they conflict with the leader's log.
 
-        This prevents defect D2 in `docs/raft.md`.
+        This prevents defect D2 in `docs/internals/raft.md`.
         """
         if not self._keep_tail:
             reach("engine.before_truncation")

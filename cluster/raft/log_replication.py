@@ -1,7 +1,7 @@
 """What a leader sends (entries, commit indexes, heartbeats), and how it counts the answers.
 
 The leader limits how many unacknowledged entries it sends to a follower, and a delayed message
-cannot undo an acknowledgement from the same term (defects D2, D13 and D19 in `docs/raft.md`).
+cannot undo an acknowledgement from the same term (defects D2, D13 and D19 in `raft.md`).
 Builds on `follower.py`.
 
 A follower that is serving clients gets entries and commit indexes at once. The fastest followers

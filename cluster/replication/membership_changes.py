@@ -228,7 +228,7 @@ class MembershipChanges:
             raise OutcomeUnknown("the leader changed before the cluster was upgraded")
 
     async def _alone(self, change: Coroutine[Any, Any, None]) -> None:
-        """Run *change*, or refuse it if another one is in progress (see D3 in `docs/raft.md`)."""
+        """Run *change*, or refuse it if another one is in progress (see D3 in `raft.md`)."""
         if self._is_busy:
             change.close()
             raise ChangeRefused("another membership change is in progress; wait until it is done")

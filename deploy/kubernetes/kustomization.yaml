@@ -1,4 +1,4 @@
-# `kubectl apply -k deploy/kubernetes` installs a cluster: docs/kubernetes.md has the steps.
+# `kubectl apply -k deploy/kubernetes` installs a cluster: docs/operating/kubernetes.md has the steps.
 # The other files here are the Helm chart, rendered by scripts/kubernetes-manifests.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -53,7 +53,7 @@ spec:
   ports:
     - {name: http, port: 5000, targetPort: http}
 ---
-# The nodes. docs/kubernetes.md has the steps.
+# The nodes. docs/operating/kubernetes.md has the steps.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -90,7 +90,7 @@ async def test_a_removed_member_is_no_longer_needed(cluster: MakeCluster) -> Non
 async def test_of_two_removed_at_once_one_waits_its_turn(cluster: MakeCluster) -> None:
     """If two members left in one step, the old and the new majority might not overlap.
 
-    See defect D3 in docs/raft.md.
+    See defect D3 in docs/internals/raft.md.
     """
     nodes = await cluster(5)
     leader = nodes.leader()

@@ -6,7 +6,7 @@ how many nodes lose power in total. Use 10 to check a code change, and 50 for a 
 
 The processes are stopped before their disks lose power, so that none can send anything afterwards.
 Otherwise a process could see fdatasync succeed and acknowledge an append that was lost
-(docs/reliability.md). A host that really lost power could not send that acknowledgement.
+(docs/internals/reliability.md). A host that really lost power could not send that acknowledgement.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
+DOCS = Path(__file__).resolve().parents[2] / "docs/operating"
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")

@@ -42,7 +42,7 @@ def released_chart(tmp_path):
 
 @contextlib.asynccontextmanager
 async def namespace(api):
-    """Prepare a namespace as docs/kubernetes.md says. Yield its kubelet, and helm for it."""
+    """Prepare a namespace as kubernetes.md says. Yield its kubelet, and helm for it."""
     name = f"test-{token_hex(4)}"
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     await api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})

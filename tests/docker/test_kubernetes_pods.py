@@ -171,7 +171,7 @@ async def test_without_one_zone_the_others_serve_and_a_new_disk_replaces_the_los
 async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(
     pods: Pods, http: aiohttp.ClientSession
 ) -> None:
-    """The test uses the commands from docs/kubernetes.md."""
+    """The test uses the commands from docs/operating/kubernetes.md."""
     await ready(pods, http, *pods.nodes)
     first, *others = pods.nodes
 

@@ -270,7 +270,7 @@ async def test_a_batch_may_be_larger_than_any_one_task(connection: Connection, q
 
 
 async def test_the_page_of_the_protocol_names_every_operation() -> None:
-    page = Path(__file__).parents[2] / "docs" / "connect.md"
+    page = Path(__file__).parents[2] / "docs/reference/connect.md"
     named = set(re.findall(r"`(\w+)`", page.read_text()))
 
     assert not {route.name for route in ROUTES} - named

@@ -22,7 +22,9 @@ class Planted(NamedTuple):
     """One planted bug."""
 
     name: str
-    removes: str  # The rule that the bug breaks. Labels such as D14 refer to docs/raft.md.
+    removes: (
+        str  # The rule that the bug breaks. Labels such as D14 refer to docs/internals/raft.md.
+    )
     patch: Patch
     # A workload profile that exposes the bug quickly, or None if runs without a profile find it.
     profile: str | None

@@ -1,4 +1,4 @@
-"""Planted bugs in consensus, log and disk: each violates one rule of docs/raft.md."""
+"""Planted bugs in consensus, log and disk: each violates one rule of docs/internals/raft.md."""
 
 from __future__ import annotations
 

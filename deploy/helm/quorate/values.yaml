@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install, upgrade and scale.
+# docs/operating/kubernetes.md explains how to install, upgrade and scale.
 
 # There is no published image: build one with the Dockerfile and push it to your registry.
 image: quorate:local
@@ -7,7 +7,7 @@ image: quorate:local
 # with which the nodes authenticate each other. In the nodes, each key is a file in /secret.
 secret: quorate
 
-# Access tokens (docs/access.md): the name of a Secret with three keys. `tokens.toml` has the tokens
+# Access tokens (docs/operating/access.md): the name of a Secret with three keys. `tokens.toml` has the tokens
 # file, `worker` the token of the workers, and `autoscaler` the token of the autoscaler. Without
 # this Secret, every pod that the network policy admits may read and change everything.
 tokensSecret: ""
@@ -16,7 +16,7 @@ tokensSecret: ""
 httpsSecret: ""
 
 nodes:
-  # 3 or 5. To change this number later, follow docs/kubernetes.md: the list of members must change
+  # 3 or 5. To change this number later, follow docs/operating/kubernetes.md: the list of members must change
   # too.
   replicas: 3
   # Tasks take up to a third of the memory limit. The node needs the rest for snapshots and the log.
@@ -25,7 +25,7 @@ nodes:
   resources:
     requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 2Gi}
-  # Waiting tasks can fill about a third of the volume (docs/sizing.md).
+  # Waiting tasks can fill about a third of the volume (docs/operating/sizing.md).
   storage: 10Gi
   # The disk quota of each node, in bytes or as a percentage. By default it is 80% of what is free
   # at the first start, divided by `replicas` with `shareHosts`. Set it if volumes are directories
@@ -38,7 +38,7 @@ nodes:
   # With ScheduleAnyway, nodes share a zone if the other zones have no room. DoNotSchedule forbids
   # this, and needs hosts with the label topology.kubernetes.io/zone.
   zones: ScheduleAnyway
-  # More settings of `quorate node`, such as MAX_RETRIES: "5" (docs/configuration.md).
+  # More settings of `quorate node`, such as MAX_RETRIES: "5" (docs/reference/configuration.md).
   env: {}
 
 workers:
@@ -46,7 +46,7 @@ workers:
   # An image with Quorate and your handlers. If this is empty, workers use the image of the nodes,
   # which has only the built-in task types.
   image: ""
-  # QUORATE_MODULES names your modules. All settings are in docs/configuration.md.
+  # QUORATE_MODULES names your modules. All settings are in docs/reference/configuration.md.
   env:
     QUORATE_SLOTS: "4"
   resources:

@@ -1,6 +1,6 @@
 """Faults found in an audit of pysyncobj 0.3.17, each as a scenario that Quorate must survive.
 
-R numbers are the audit's, D numbers those of docs/raft.md. Each docstring also says what the
+R numbers are the audit's, D numbers those of raft.md. Each docstring also says what the
 unmodified library does in the same scenario. Every scenario ends with `Stage.verify`: no
 acknowledged write is lost or applied twice, every proposal has ended, each term has one leader, and
 all nodes agree.

@@ -1,4 +1,4 @@
-"""The same checks on unmodified pysyncobj: they detect D1, D2, D5 and D11 of docs/raft.md."""
+"""The same checks on unmodified pysyncobj: they detect D1, D2, D5 and D11 of raft.md."""
 
 from __future__ import annotations
 

@@ -125,7 +125,7 @@ def test_the_largest_body_is_told_by_route() -> None:
 
 
 def test_the_guide_names_every_call_and_no_other() -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "http.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/reference/http.md").read_text()
     rows = [line.split("|")[1] for line in guide.splitlines() if line.startswith("| `")]
     named = {call for row in rows for call in re.findall(r"`([A-Z]+ /\S+)`", row)}
 

@@ -20,7 +20,7 @@ from quorate.gateway.client.connection import Connection
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-DOCUMENTED = Path(__file__).resolve().parents[3] / "docs" / "observing.md"
+DOCUMENTED = Path(__file__).resolve().parents[3] / "docs/reference/observing.md"
 Labels = frozenset[tuple[str, str]]
 
 

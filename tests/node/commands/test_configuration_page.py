@@ -1,4 +1,4 @@
-"""`docs/configuration.md` lists every option of the long-running commands correctly."""
+"""`docs/reference/configuration.md` lists every option of the long-running commands correctly."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.node.commands import quorate
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/configuration.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/reference/configuration.md"
 
 
 def rows(heading: str) -> dict[str, tuple[str, ...]]:

@@ -32,7 +32,7 @@ def test_a_script_takes_a_lock_and_releases_it(run):
 
 
 def test_the_examples_of_the_manual_run_and_their_buckets_can_be_cleared(run):
-    page = (Path(__file__).parents[3] / "docs" / "store.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guide/store.md").read_text()
     examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     exec("".join(examples) + "client.close()", {})  # noqa: S102 - Our own manual.
 

@@ -61,7 +61,7 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
 # Python 3.15 warns when it formats a traceback of code that `runpy` has run.
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
 def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path):
-    page = (Path(__file__).parents[3] / "docs/webhooks.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/guide/webhooks.md").read_text()
     (tmp_path / "shop.py").write_text("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
     monkeypatch.setenv("BILLING_URL", receiver.url)
     monkeypatch.setenv("BILLING_SECRET", OLD)

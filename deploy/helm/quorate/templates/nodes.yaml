@@ -1,4 +1,4 @@
-# The nodes. docs/kubernetes.md has the steps.
+# The nodes. docs/operating/kubernetes.md has the steps.
 {{- $name := .Release.Name }}
 apiVersion: apps/v1
 kind: StatefulSet

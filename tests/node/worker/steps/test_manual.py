@@ -1,4 +1,4 @@
-"""The examples of docs/workflows.md run, and do what the page says."""
+"""The examples of docs/guide/workflows.md run, and do what the page says."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from tests.node.worker.steps.trail import settle
 
-PAGE = Path(__file__).parents[4] / "docs" / "workflows.md"
+PAGE = Path(__file__).parents[4] / "docs/guide/workflows.md"
 DECLINED = 13
 
 
