@@ -98,7 +98,9 @@ def run_date_ms(state: State, task: Task) -> int | None:
     If the submitter gave a date, past or future, it is returned unchanged. The calendar offset is
     added only to a time that was computed from a delay.
     """
-    if task.run_at_ms is None or task.is_dated or not was_early(task):
+    # Under older rules, past dates are not marked, but a schedule's time is always a date.
+    is_date = task.is_dated or task.spec.schedule is not None
+    if task.run_at_ms is None or is_date or not was_early(task):
         return task.run_at_ms
     return task.run_at_ms + state.calendar_offset_ms
 
