@@ -16,7 +16,7 @@ from quorate.chaos.simulation.invariants.disk_quota import Finding
 from quorate.chaos.simulation.invariants.history import Done, apply_entry
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster.state_machine import new_cluster, payloads
-from quorate.cluster.state_machine.commands import Refusal, Refused
+from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
 from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.memory import disk_quota
@@ -93,14 +93,23 @@ class _Model:
     def after(self, done: Done) -> Iterator[Finding]:
         """Follow one entry."""
         self._changes.clear()
+        told = []
+        removals = defaultdict(list)  # By the number of changes before them.
+        for each in done.events:
+            if each.kind in ("key_stored", "key_deleted"):
+                told.append((each.kind, each.queue, each.error))
+            elif each.kind in ("key_expired", "key_evicted"):
+                removals[len(told)].append(each)
         for command, reply in done.answered:
             if isinstance(command, Write):
                 yield from self._write(command, reply)
-        kinds = ("key_stored", "key_deleted")
-        told = [(each.kind, each.queue, each.error) for each in done.events if each.kind in kinds]
+            elif isinstance(command, Tick):  # Timers run here, and at the end of the entry.
+                yield from self._remove(removals.pop(len(self._changes), []))
         if told != self._changes:
             yield EVENTS, f"{told}, expected {self._changes}"
-        yield from self._removals(done.events)
+        for events in removals.values():
+            yield from self._remove(events)
+        yield from self._overdue()
         self._room = self._machine.state.disk.room
 
     def agrees(self, query: ReadKeys | ListKeys, page: KeyPage) -> bool:
@@ -168,17 +177,18 @@ class _Model:
         self._changes.append(("key_deleted", bucket, key))
         return self._buckets[bucket].pop(key).version
 
-    def _removals(self, events: Sequence[Event]) -> Iterator[Finding]:
+    def _remove(self, events: Sequence[Event]) -> Iterator[Finding]:
         state = self._machine.state
         for event in events:
-            if event.kind not in ("key_expired", "key_evicted"):
-                continue
             oldest = self._oldest_evictable()
             gone = self._buckets[event.queue or ""].pop(event.error or "")
             if event.kind == "key_expired" and gone.expires_ms > state.now.wall_ms:
                 yield EXPIRY, f"{gone.put.write_id} expired early"
             if event.kind == "key_evicted" and (gone.version != oldest or not state.disk.quotas):
                 yield EVICTION, f"{gone.put.write_id} was evicted"
+
+    def _overdue(self) -> Iterator[Finding]:
+        state = self._machine.state
         if any(each.expires_ms <= state.now.wall_ms for each in self._values()):
             yield EXPIRY, f"one is overdue at entry {state.now.index}"
         due_ms = self._machine.next_deadline().cluster_ms
