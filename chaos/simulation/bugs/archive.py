@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.archiving import removals, sealing
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.records.archive import NEVER, ArchiveSection
+from quorate.cluster.state_machine.records.idempotency import Keys
 from quorate.cluster.state_machine.state import State
 
 _PROFILE = "archive"
@@ -76,6 +77,11 @@ def _archived_keys_dropped(stack: ExitStack) -> None:
         return seal_keys
 
     replace(stack, sealing, "_seal_keys", make)
+
+
+@planted("expired-keys-return", removes="an expired key stays expired", profile=_PROFILE)
+def _expired_keys_return(stack: ExitStack) -> None:
+    replace(stack, Keys, "expiry_ms", lambda _original: lambda self, ms: ms + self.retention_ms)
 
 
 @planted("actions-skip-the-archive", removes="bulk actions reach old tasks", profile=_PROFILE)

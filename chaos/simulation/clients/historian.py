@@ -21,7 +21,13 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.archive import ARCHIVE_FROM, Found
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
-from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry, Submit
+from quorate.cluster.state_machine.tasks.commands import (
+    Cancel,
+    RemoveDead,
+    Retry,
+    SetKeyRetention,
+    Submit,
+)
 
 _RETENTIONS_MS = (1_500, 4_000, 600_000, 86_400_000)
 _LABELS = tuple((("customer", name),) for name in "abcde")
@@ -55,6 +61,7 @@ class Historian(Submitter):
             self._search: 0.6,
             self._act_on_many: 2.0,
             self._repeat_removal: 2.0,
+            self._expire_keys: 4.0,
         }
         await asyncio.gather(*(self._repeat(job, seconds) for job, seconds in pauses.items()))
 
@@ -86,6 +93,9 @@ class Historian(Submitter):
         await self._send((task,))
         if roll.random() < 0.5:
             await self._propose(Cancel(task.id))
+
+    async def _expire_keys(self) -> None:
+        await self._propose(SetKeyRetention(2_000))  # The leader soon restores its own setting.
 
     def _new_id(self) -> str:
         random_id = str(UUID(int=self.dice.getrandbits(128), version=4))

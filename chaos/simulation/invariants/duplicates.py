@@ -44,6 +44,7 @@ class DuplicatePromises:
         self._version = machine.version  # The state machine version before the newest entry.
         self._keys: dict[_Key, _FirstUse] = {}  # Oldest first.
         self._retention_ms = DAY_MS
+        self._expired_ms = -1  # Older keys had expired when the retention last changed.
         self._archived = 0  # How many of the oldest keys have left the memory.
         # Every task that was added under the rules that are checked here, by id.
         self._tenants: dict[str, str | None] = {}
@@ -58,6 +59,7 @@ class DuplicatePromises:
         self._withdrawn -= {event.task_id for event in events}
         for command, reply in answered:
             if isinstance(command, SetKeyRetention):
+                self._expired_ms = self._kept_since_ms()
                 self._retention_ms = command.retention_ms
             elif isinstance(command, Tick):
                 self._forget_keys()
@@ -136,12 +138,15 @@ class DuplicatePromises:
         else:
             self._withdrawn.discard(task_id)
 
+    def _kept_since_ms(self) -> int:
+        return max(self._expired_ms, self._machine.wall_time_ms - self._retention_ms)
+
     def _forget_keys(self, *, only_archived: bool = False) -> None:
         """Forget old keys, by the state machine's clock even if that is wrong.
 
         Those in memory count until the timers run.
         """
-        since_ms = self._machine.wall_time_ms - self._retention_ms
+        since_ms = self._kept_since_ms()
         state = self._machine.state
         while self._keys and (self._archived > 0 or not only_archived):
             key, first = next(iter(self._keys.items()))

@@ -105,8 +105,8 @@ def known_keys(state: State, slot: str) -> list[Remembered]:
     if not state.looked_up:
         return state.keys.find(slot)
     old = [key_of_row(row) for _, _, row in carried(state, terms.KEY_PREFIX + slot)]
-    since_ms = state.now.wall_ms - state.keys.retention_ms
-    return [key for key in old if key.created_ms > since_ms] + state.keys.find(slot)
+    kept = [key for key in old if state.keys.expiry_ms(key.created_ms) > state.now.wall_ms]
+    return kept + state.keys.find(slot)
 
 
 def key_of_row(row: bytes) -> Remembered:

@@ -78,13 +78,13 @@ def run_urgent(state: State) -> bool:
 def next_keys_end_ms(state: State) -> int | None:
     """The wall time at which all keys of the oldest block have expired."""
     block = _oldest_keys(state)
-    return None if block is None else block.created[1] + state.keys.retention_ms
+    return None if block is None else state.keys.expiry_ms(block.created[1])
 
 
 def drop_keys(state: State) -> bool:
     """Drop a block of keys that have all expired."""
     block = _oldest_keys(state)
-    if block is None or block.created[1] + state.keys.retention_ms > state.now.wall_ms:
+    if block is None or state.keys.expiry_ms(block.created[1]) > state.now.wall_ms:
         return False
     summaries.drop(state, block)
     _spend(state, block.count // 8)

@@ -50,13 +50,16 @@ class Remembered(NamedTuple):
 class Keys:
     """All remembered keys, oldest first."""
 
-    __slots__ = ("_by_slot", "_later", "in_order", "retention_ms")
+    __slots__ = ("_by_slot", "_later", "expired_ms", "in_order", "retention_ms")
 
     def __init__(self) -> None:
         self._by_slot: Table[Remembered] = Table()  # The oldest record of each key.
         self._later: dict[str, list[Remembered]] = {}  # The others. Few keys have any.
         self.in_order: deque[Remembered] = deque()
         self.retention_ms = REMEMBERED_MS  # A change applies to the stored keys as well.
+        # Keys that were created up to this time have expired under an earlier retention. The
+        # archive may still have them, and a longer retention must not bring them back.
+        self.expired_ms = -1
 
     def __len__(self) -> int:
         return len(self.in_order)
@@ -77,9 +80,18 @@ class Keys:
             self._later.setdefault(remembered.slot, []).append(remembered)
         self.in_order.append(remembered)
 
+    def set_retention(self, retention_ms: int, now_ms: int) -> None:
+        """Change the retention of all keys that have not expired."""
+        self.expired_ms = max(self.expired_ms, now_ms - self.retention_ms)
+        self.retention_ms = retention_ms
+
+    def expiry_ms(self, created_ms: int) -> int:
+        """The wall time from which a key of this age is expired."""
+        return created_ms if created_ms <= self.expired_ms else created_ms + self.retention_ms
+
     def next_ms(self) -> int | None:
         """The wall time at which the oldest key expires."""
-        return self.in_order[0].created_ms + self.retention_ms if self.in_order else None
+        return self.expiry_ms(self.in_order[0].created_ms) if self.in_order else None
 
     def forget_due(self, now_ms: int) -> Remembered | None:
         """If the oldest key has expired, remove it and return it."""

@@ -59,12 +59,12 @@ TYPE_OPTIONS = Part(
 
 
 def _dump_retention(state: State) -> Contents:
-    if state.keys.retention_ms != idempotency.REMEMBERED_MS:
-        yield (state.keys.retention_ms,)
+    if state.keys.retention_ms != idempotency.REMEMBERED_MS or state.keys.expired_ms >= 0:
+        yield state.keys.retention_ms, state.keys.expired_ms
 
 
-def _load_retention(loading: Loading, retention_ms: int) -> None:
-    loading.state.keys.retention_ms = retention_ms
+def _load_retention(loading: Loading, retention_ms: int, expired_ms: int) -> None:
+    loading.state.keys.retention_ms, loading.state.keys.expired_ms = retention_ms, expired_ms
 
 
 def _dump_keys(state: State) -> Contents:

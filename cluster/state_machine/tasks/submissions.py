@@ -95,7 +95,7 @@ def set_key_retention(state: State, command: SetKeyRetention) -> Noted:
     is_set = state.keys.retention_ms == command.retention_ms
     if is_set or state.machine_version < KEY_RETENTION_FROM:
         return Noted(is_news=False)
-    state.keys.retention_ms = command.retention_ms
+    state.keys.set_retention(command.retention_ms, state.now.wall_ms)
     return Noted(is_news=True)
 
 

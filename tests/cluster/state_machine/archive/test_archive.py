@@ -1,10 +1,10 @@
 """What only a state with an archive does: lookups, their races, quotas and rewrites."""
 
-from contextlib import suppress
 from dataclasses import fields
 
 import pytest
 
+from quorate.cluster import compiled
 from quorate.cluster.errors import BodyUnavailable
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine.archive import rows, search
@@ -75,6 +75,7 @@ def removed(driver):
     return [(event.task_id, event.error) for event in driver.seen if event.kind == "removed"]
 
 
+@pytest.mark.skipif(compiled.is_compiled(), reason="compiled fields take only their own type")
 def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     end(driver, "a", archives=False)
     task = driver.machine.state.task("default", "a")
@@ -82,9 +83,7 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
     records = {"spec", "extras", "created", "status", "run", "output", "logs", "steps"}
     plain = [(of, f) for of in (Task, Run) for f in fields(of) if f.name not in never_set | records]
     for of, field in plain:
-        for value in (True, 7, "text", b"bytes", (1,)):
-            with suppress(TypeError):  # The compiled form takes only the right type.
-                setattr(task if of is Task else task.run, field.name, value)
+        setattr(task if of is Task else task.run, field.name, field.name)
 
     copy = rows.unpack(rows.pack(Packer(), task, rows.pack_spec(task.spec.plain)))
 
@@ -153,6 +152,18 @@ def test_an_archived_key_lasts_exactly_its_retention(driver):
     assert driver.submit("c", idempotency=Idempotency("a", b"1")).tasks[0].task_id == "c"
     driver.after(1_000)
     assert (driver.archive.keys, driver.archive.key_bytes, driver.archive.key_memory) == (0, 0, 0)
+
+
+def test_a_longer_retention_does_not_bring_an_expired_key_back(driver):
+    driver.do(SetKeyRetention(5_000))
+    for id_ in "ab":
+        end(driver, id_, idempotency=Idempotency(id_, b"1"))
+    driver.after(3_000)
+
+    driver.do(SetKeyRetention(60_000))
+
+    assert driver.submit("c", idempotency=Idempotency("a", b"1")).tasks[0].task_id == "c"
+    assert driver.submit("d", idempotency=Idempotency("b", b"1")).tasks[0].task_id == "b"
 
 
 def test_keys_beyond_the_memory_are_accepted(driver):
