@@ -122,6 +122,8 @@ def _submit_one(
     async def work(client: Client) -> int:
         try:
             task = await client.call("submit", body)
+        except UnicodeError:
+            raise  # An argument that is not UTF-8 is misuse.
         except ValueError as error:  # The client itself refuses oversized values.
             raise click.ClickException(str(error)) from None
         if task.get("duplicate") and not wants_json:

@@ -16,7 +16,7 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine.machine import Applied, Deadline, StateMachine
 from tests.cluster.state_machine.workload import entries
 
-SEED = 2
+SEED = 4
 ENTRIES = 500
 DUMPED_EVERY = 25
 
@@ -37,7 +37,10 @@ def step(machine: StateMachine, raw: bytes, index: int) -> Applied:
 
 def outcome(machine: StateMachine, raw: bytes, index: int) -> tuple[Applied, bytes, Deadline]:
     """The replies and events of an entry, the hash, and the next deadline."""
-    return step(machine, raw, index), machine.state_hash, machine.next_deadline()
+    replies, events = step(machine, raw, index)
+    # Exceptions are compared by identity.
+    replies = tuple(repr(each) if isinstance(each, Exception) else each for each in replies)
+    return Applied(replies, events), machine.state_hash, machine.next_deadline()
 
 
 def replay(log: Iterable[bytes]) -> dict[str, Any]:

@@ -99,8 +99,8 @@ def test_a_wrong_line_is_named_and_nothing_of_its_batch_is_taken(
         ("{", "line 1002: not JSON: "),
         ('{"type": "a", "data": NaN}', "line 1002: "),
         ('{"$bytes": ""}', 'line 1002 is not a JSON object: {"$bytes": ""}'),
-        (json.dumps({"type": "a", "data": "x" * BATCH_BYTES_MAX}), "line 1002: "),
-        (json.dumps({"type": "a", "data": "x" * FRAME_BYTES_MAX}), "line 1002: "),
+        (json.dumps({"type": "x" * BATCH_BYTES_MAX, "data": 1}), "line 1002: "),
+        (json.dumps({"type": "x" * FRAME_BYTES_MAX, "data": 1}), "line 1002: "),
     ],
 )
 def test_a_line_that_is_no_task_tells_how_many_before_it_were_taken(
