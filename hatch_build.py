@@ -40,6 +40,7 @@ STATE_MACHINE = (
     "records.ready_tasks", "records.shares", "records.sizes", "records.sub_queues",
     "records.task_filter", "records.task_index", "records.tasks", "records.type_options",
     "records.unique_tasks", "records.worker_groups", "records.workers",
+    "records.figures", "records.statistics", "statistics.sampling", "tasks.counting",
     "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.scheduler", "scheduling.workers",

@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics import sampling
 
 A = TypeVar("A")
 
@@ -180,6 +181,8 @@ class StateMachine:
         if term != before.term and state.machine_version >= TERMS_FROM:
             # The entry before a term's first command is of that term too: see Raft, §8.
             state.term_starts = (*state.term_starts[1 - TERMS_MAX :], (term, index - 1))
+        if state.now.wall_ms >= state.statistics.due_ms:
+            sampling.advance(state)
         state.flow.now_ms = state.now.cluster_ms
         state.ready.renews_empty = state.machine_version >= RENEWED_FROM
         state.events = []

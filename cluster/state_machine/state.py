@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.ready_tasks import Ready
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
+from quorate.cluster.state_machine.records.statistics import Statistics
 from quorate.cluster.state_machine.records.tasks import EntryStamp, SharedSpec, SharedSpecs, Task
 from quorate.cluster.state_machine.records.type_options import OptionsByType
 from quorate.cluster.state_machine.records.unique_tasks import UniqueTasks
@@ -90,6 +91,7 @@ class State:
         "sessions",
         "set_backs",
         "specs",
+        "statistics",
         "term_starts",
         "timeouts",
         "timers",
@@ -113,8 +115,7 @@ class State:
         self.bytes_ended = 0  # The part of `bytes_used` that ended tasks and evictable values take.
         self.now = EntryStamp(0, 0, 0, 0)  # The position and times of the newest entry.
         self.events: list[Event] = []  # The events of the entry that is being applied.
-        # Who sent the command that is being applied, if it is wrapped in `Signed`.
-        self.actor: str | None = None
+        self.actor: str | None = None  # Who sent the current command, if it is `Signed`.
         self.ring = Ring()  # The newest events of all entries.
         # The remaining work budget of the current log entry. Each due action, such as a timeout,
         # uses at least one unit.
@@ -149,6 +150,7 @@ class State:
         self.type_options = OptionsByType()
         self.unique_tasks = UniqueTasks()
         self.workflows = Workflows()
+        self.statistics = Statistics()
 
     def of(self, records: type[R]) -> R:
         """The records of the part that has declared this class."""

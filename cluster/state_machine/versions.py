@@ -63,6 +63,7 @@ Version 4:
   ahead of wall time (`calendar.py`).
 - Runs can emit values and keep their logs with the task (`output/`).
 - After the clocks were set back, schedules restart in the order of their names.
+- The state keeps a week of statistics (`statistics/`).
 - The store keeps values by bucket and key (`store/`).
 - A task can name the task whose handler submitted it (`Extras.origin`).
 - A worker can choose when a task runs again, without using an attempt (`outcomes.snooze`), and can
@@ -80,6 +81,7 @@ from quorate.cluster.state_machine.scope import (
     all_queues,
 )
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.statistics import sampling
 from quorate.cluster.state_machine.tasks import suspects
 
 NEWEST_VERSION = 4  # The newest version that this program supports.
@@ -93,4 +95,6 @@ def raise_version(state: State, command: RaiseVersion) -> Noted:
     if state.machine_version < suspects.HALVING_FROM <= command.version:
         suspects.adopt(state)
     state.machine_version = command.version
+    if not state.statistics.due_ms:
+        sampling.advance(state)
     return Noted(is_news=True)

@@ -16,6 +16,7 @@ from quorate.gateway.client.flow_control import FlowControl
 from quorate.gateway.client.handles import Handle
 from quorate.gateway.client.middleware import Outgoing, entered
 from quorate.gateway.client.schedules import Schedules
+from quorate.gateway.client.statistics import Statistics
 from quorate.gateway.client.store import Buckets
 from quorate.gateway.client.submissions import (
     Submission,
@@ -36,7 +37,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Client(Pages, Queues, FlowControl, Schedules, Buckets, Topics, Work):
+class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics, Work):
     """A client for one cluster. Event loops, threads and forked processes can share it.
 
     To close its connections early, use it as an async context manager, or call `close`.

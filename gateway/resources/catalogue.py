@@ -14,6 +14,7 @@ from quorate.gateway.resources import (
     queues,
     schedules,
     searches,
+    statistics,
     steps,
     store,
     task_types,
@@ -40,6 +41,7 @@ RESOURCES = (
     store.resource,
     topics.resource,
     workers.resource,
+    statistics.resource,
     cluster.resource,
 )
 # The routes of calls over `/connect`, by name, and those of them that HTTP serves too.

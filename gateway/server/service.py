@@ -34,6 +34,7 @@ from quorate.gateway.schema.positions import prefix_of
 from quorate.gateway.schema.problems import Problem, upgrade_pending
 from quorate.gateway.schema.queries import FRESH, Reading
 from quorate.gateway.server import time_slices
+from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
 from quorate.gateway.server.measurements import Measures
@@ -95,6 +96,7 @@ class Service:
     authenticator: Authenticator = field(default_factory=Authenticator)
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
+    costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
     start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.

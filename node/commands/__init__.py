@@ -53,6 +53,8 @@ COMMANDS = {
     "output": Home("following", "follow_output", "Follow the values that a task emits"),
     "tasks": Home("tasks", "list_tasks", "List tasks, newest first"),
     "failures": Home("tasks", "list_failures", "List failed tasks by type and error"),
+    "types": Home("statistics", "types", "Show failures and durations by type and code version"),
+    "tenants": Home("statistics", "tenants", "Show failures and durations by tenant"),
     "signal": Home("workflows", "send_signal", "Send a signal to a task"),
     "cancel": Home("task_actions", "cancel", "Cancel tasks"),
     "retry": Home("task_actions", "retry", "Retry failed, cancelled or expired tasks"),

@@ -8,6 +8,7 @@ from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
 from quorate.cluster.state_machine.records.durations import TypeDurations
 from quorate.cluster.state_machine.records.tasks import Run, Task
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.tasks import counting
 
 COUNTED_FROM: Final = 3  # The first state machine version that counts durations.
 
@@ -36,6 +37,7 @@ def add_run(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
     found.ran.add(state.now.cluster_ms - run.leased_at_ms)
     if has_failed:
         found.failed_ever += 1
+    counting.attempt_ended(state, task, run, has_failed=has_failed)
 
 
 def _open(task: Task) -> TypeDurations:

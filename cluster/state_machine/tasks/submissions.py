@@ -33,7 +33,13 @@ from quorate.cluster.state_machine.scope import (
     new_tasks,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import dependencies, duplicates, transitions, uploads
+from quorate.cluster.state_machine.tasks import (
+    counting,
+    dependencies,
+    duplicates,
+    transitions,
+    uploads,
+)
 from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
@@ -370,6 +376,7 @@ def _add(state: State, news: tuple[NewTask, ...]) -> list[Task]:
         spec.level.extend(waiting)
         _wait(state, spec, waiting)
     state.submitted(spec, tasks)
+    counting.submitted(state, spec, len(tasks))
     return tasks
 
 

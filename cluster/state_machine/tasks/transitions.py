@@ -25,7 +25,7 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.tasks import Run, Task, blank_run, is_dead_letter, key_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import duplicates
+from quorate.cluster.state_machine.tasks import counting, duplicates
 
 
 def run_of(state: State, task: Task) -> Run:
@@ -216,6 +216,8 @@ def finish(
     state.happened(status, task, worker_id, attempt, error)
     state.bytes_ended += sizes.task_bytes(task)
     state.disk.count_ended(task, 1)
+    if status is FAILED:
+        counting.failed(state, task, run)
     state.task_ended(task)
     if task.has_key and not (status is FAILED and task.spec.holds_key):
         release_key(state, task)

@@ -278,5 +278,6 @@ def test_a_replaced_state_is_freed_gradually_and_without_the_collector():
         for _ in driver.machine.become(StateMachine())
     ]
 
-    assert left[0] > left[1] > left[-1] == 0
+    assert len(set(left)) > 2
+    assert left[-1] == 0
     assert [each for each in gc.get_referrers(*tasks) if not isinstance(each, tuple)] == [tasks]

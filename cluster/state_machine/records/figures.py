@@ -1,0 +1,123 @@
+"""The rows of the statistics. Rows can be added up, over time as well as over names."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+# Histograms have 8 buckets for each doubling of the duration, and are exact below 16 ms.
+_BUCKETS: Final = 8
+
+Histogram = dict[int, int]  # The number of durations in each bucket that has any.
+
+
+def bucket_of(ms: int) -> int:
+    """The bucket of a duration."""
+    doublings = 0
+    while ms >= 2 * _BUCKETS:
+        ms >>= 1
+        doublings += 1
+    return doublings * _BUCKETS + ms
+
+
+def percentile_ms(histogram: Histogram, percent: int) -> int:
+    """The middle of the bucket with this percentile, which is at most 1/16 off. 0 if empty."""
+    left = sum(histogram.values()) * percent
+    for bucket in sorted(histogram):
+        left -= histogram[bucket] * 100
+        if left <= 0:
+            doublings = max(0, bucket // _BUCKETS - 1)
+            return ((bucket - doublings * _BUCKETS) << doublings) + (1 << doublings) // 2
+    return 0
+
+
+class Figures:
+    """What happened to some tasks in some time."""
+
+    __slots__ = (
+        "busy_ms",
+        "completed",
+        "failed",
+        "failed_attempts",
+        "first_ms",
+        "last_ms",
+        "oldest_ms",
+        "ran",
+        "running",
+        "submitted",
+        "waited",
+        "waiting",
+    )
+
+    def __init__(self) -> None:
+        self.completed = self.failed = self.failed_attempts = 0
+        # Only for queues. `waiting` and `running` are sums of samples, `oldest_ms` is the highest.
+        self.submitted = self.waiting = self.running = self.oldest_ms = 0
+        # Only for types and tenants: the sum of the run times, and the wall times at which the
+        # first and the last attempt ended.
+        self.busy_ms = self.first_ms = self.last_ms = 0
+        self.waited: Histogram = {}
+        self.ran: Histogram = {}
+
+    @property
+    def attempts(self) -> int:
+        """How many runs have completed or failed."""
+        return self.completed + self.failed_attempts
+
+    @property
+    def activity(self) -> int:
+        """Ranks rows, if not all of them can be kept or shown."""
+        return self.attempts + self.failed + self.submitted + self.waiting + self.running
+
+    @property
+    def plain(self) -> list[Any]:
+        """The values, as `add` takes them."""
+        return [
+            self.completed, self.failed, self.failed_attempts,
+            self.submitted, self.waiting, self.running, self.oldest_ms,
+            self.busy_ms, self.first_ms, self.last_ms, self.waited, self.ran,
+        ]  # fmt: skip
+
+    def count_attempt(self, *, has_failed: bool) -> None:
+        """Count an attempt that has ended."""
+        if has_failed:
+            self.failed_attempts += 1
+        else:
+            self.completed += 1
+
+    def time_attempt(self, now_ms: int, waited_ms: int, ran_ms: int) -> None:
+        """Add the durations of an attempt that has ended."""
+        self.first_ms = self.first_ms or now_ms
+        self.last_ms = now_ms
+        self.busy_ms += ran_ms
+        bucket = bucket_of(waited_ms)
+        self.waited[bucket] = self.waited.get(bucket, 0) + 1
+        bucket = bucket_of(ran_ms)
+        self.ran[bucket] = self.ran.get(bucket, 0) + 1
+
+    def add(self, plain: list[Any]) -> None:
+        """Add the values of another row."""
+        self.add_counts(plain)
+        if plain[11]:
+            self.first_ms = min(self.first_ms or plain[8], plain[8])
+            self.last_ms = max(self.last_ms, plain[9])
+            _add(self.waited, plain[10])
+            _add(self.ran, plain[11])
+
+    def add_counts(self, plain: list[Any]) -> None:
+        """Like `add`, but faster, because it leaves out the histograms and the dates."""
+        self.completed += plain[0]
+        self.failed += plain[1]
+        self.failed_attempts += plain[2]
+        self.submitted += plain[3]
+        self.waiting += plain[4]
+        self.running += plain[5]
+        self.oldest_ms = max(self.oldest_ms, plain[6])
+        self.busy_ms += plain[7]
+
+
+def _add(total: Histogram, more: Histogram) -> None:
+    if not total:
+        total.update(more)
+        return
+    for bucket, count in more.items():
+        total[bucket] = total.get(bucket, 0) + count

@@ -1,0 +1,1 @@
+"""A week of statistics on queues, task types and tenants."""

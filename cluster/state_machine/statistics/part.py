@@ -1,0 +1,51 @@
+"""The statistics as a part of the state."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
+from quorate.cluster.state_machine.records.statistics import Period, merged, pack
+from quorate.cluster.state_machine.state import State
+
+
+def _dump_open(state: State) -> Contents:
+    statistics = state.statistics
+    if statistics.due_ms:
+        for name, table in statistics.tables.items():
+            yield statistics.since_ms, statistics.due_ms, name, table.open_ms, pack(table.open)
+
+
+def _load_open(loading: Loading, since_ms: int, due_ms: int, name: str, *period: Any) -> None:
+    statistics = loading.state.statistics
+    statistics.since_ms, statistics.due_ms = since_ms, due_ms
+    table = statistics.tables[name]
+    table.open_ms, packed = period
+    table.open = merged([packed])
+
+
+def _dump_periods(state: State) -> Contents:
+    rows = (
+        (name, tier, *period)
+        for name, table in state.statistics.tables.items()
+        for tier, periods in enumerate(table.tiers)
+        for period in periods
+    )
+    return batches(rows, lambda row: len(row[-1]))
+
+
+def _load_periods(loading: Loading, *rows: Row) -> None:
+    for name, tier, *period in rows:
+        loading.state.statistics.tables[name].tiers[tier].append(Period(*period))
+
+
+STATISTICS = Part(
+    records=None,
+    sections=(
+        Section("statistics", _dump_open, _load_open),
+        Section("periods", _dump_periods, _load_periods),
+    ),
+    free=None,
+    check=None,
+    bytes_used=None,  # Each table limits the number and the size of its periods.
+)

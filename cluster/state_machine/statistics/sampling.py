@@ -1,0 +1,56 @@
+"""Samples the queues, and moves the tables of the statistics on in time.
+
+This needs no timer, and adds no entries to the log: before an entry is applied, the state is still
+as it was at the end of the open period.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, PENDING, PROCESSING
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.statistics import (
+    OTHER,
+    SAMPLE_MS,
+    STATISTICS_FROM,
+    Rows,
+    row_in,
+)
+from quorate.cluster.state_machine.state import State
+
+QUEUES_MAX: Final = 2_000  # The tasks of further queues are counted together, without their age.
+
+
+def advance(state: State) -> None:
+    """Call this before the commands of the first entry at or after `Statistics.due_ms`."""
+    if state.machine_version < STATISTICS_FROM:
+        return
+    statistics, now_ms = state.statistics, state.now.wall_ms
+    if statistics.due_ms:
+        sample(state, statistics.queues.open)
+    else:
+        statistics.since_ms = now_ms
+    for table in statistics.tables.values():
+        table.advance(now_ms)
+    statistics.due_ms = statistics.queues.open_ms + SAMPLE_MS
+
+
+def sample(state: State, rows: Rows) -> None:
+    """Write into *rows* how many tasks wait and run now."""
+    namespace = state.namespace(DEFAULT_NAMESPACE)
+    other = row_in(rows, OTHER)
+    other.waiting = namespace.tally.by_status[PENDING]
+    other.running = namespace.tally.by_status[PROCESSING]
+    for queue in islice(namespace.queues, QUEUES_MAX):
+        waiting, running = queue.by_status[PENDING], queue.by_status[PROCESSING]
+        if not waiting and not running:
+            continue
+        row = row_in(rows, (queue.name, "", ""))
+        row.waiting, row.running = waiting, running
+        other.waiting -= waiting
+        other.running -= running
+        arrival = queue.oldest_arrival()
+        if arrival is not None:
+            row.oldest_ms = max(0, state.now.cluster_ms - arrival // ARRIVALS_PER_MS)

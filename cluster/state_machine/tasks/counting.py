@@ -1,0 +1,47 @@
+"""Counts what happens to tasks, in the tables of `records/statistics.py`."""
+
+from __future__ import annotations
+
+from quorate.cluster.state_machine.model import ARRIVALS_PER_MS, arrival_of
+from quorate.cluster.state_machine.new_task import DEFAULT_NAMESPACE
+from quorate.cluster.state_machine.records.tasks import Run, SharedSpec, Task
+from quorate.cluster.state_machine.state import State
+
+
+def submitted(state: State, spec: SharedSpec, count: int) -> None:
+    """Count new tasks."""
+    if _is_counted(state, spec):
+        state.statistics.queues.row((spec.queue, "", "")).submitted += count
+
+
+def attempt_ended(state: State, task: Task, run: Run, *, has_failed: bool) -> None:
+    """Count an attempt, with the wait before it. Call this before the task's status changes."""
+    spec, statistics, now = task.spec, state.statistics, state.now
+    if not _is_counted(state, spec):
+        return
+    leased_ms = run.leased_at_ms
+    assert leased_ms is not None, "an attempt must have a lease start time"
+    waited_ms = max(0, leased_ms - arrival_of(task.sort_key, spec.priority) // ARRIVALS_PER_MS)
+    statistics.queues.row((spec.queue, "", "")).count_attempt(has_failed=has_failed)
+    row = statistics.types.row((spec.queue, spec.type, run.code_version or ""))
+    row.count_attempt(has_failed=has_failed)
+    row.time_attempt(now.wall_ms, waited_ms, now.cluster_ms - leased_ms)
+    if spec.tenant is not None:
+        row = statistics.tenants.row((spec.queue, spec.tenant, ""))
+        row.count_attempt(has_failed=has_failed)
+        row.time_attempt(now.wall_ms, waited_ms, now.cluster_ms - leased_ms)
+
+
+def failed(state: State, task: Task, run: Run) -> None:
+    """Count a task that has failed for good, which it may do without a failed attempt."""
+    spec, statistics = task.spec, state.statistics
+    if not _is_counted(state, spec):
+        return
+    statistics.queues.row((spec.queue, "", "")).failed += 1
+    statistics.types.row((spec.queue, spec.type, run.code_version or "")).failed += 1
+    if spec.tenant is not None:
+        statistics.tenants.row((spec.queue, spec.tenant, "")).failed += 1
+
+
+def _is_counted(state: State, spec: SharedSpec) -> bool:
+    return state.statistics.due_ms > 0 and spec.namespace == DEFAULT_NAMESPACE

@@ -1,0 +1,100 @@
+"""`/statistics`: up to a week of throughput, failures and durations."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from quorate.cluster.state_machine.records.statistics import RANGES_MS, STATISTICS_FROM
+from quorate.cluster.state_machine.statistics.queries import GetStatistics, TableView
+from quorate.gateway.access.permits import renewed_caller
+from quorate.gateway.access.roles import READ
+from quorate.gateway.resources.searches import QUEUE, TENANT, TYPE
+from quorate.gateway.schema import field_types, queries
+from quorate.gateway.schema.fields import Field, Members
+from quorate.gateway.schema.outcomes import read_headers
+from quorate.gateway.schema.queries import STALE, QueryParser, Reading
+from quorate.gateway.schema.resource import OWN_QUEUES, Resource
+from quorate.gateway.schema.responses import Reply
+from quorate.gateway.server.calls import Call
+from quorate.gateway.statistics import breakdowns, throughput
+from quorate.gateway.statistics.breakdowns import (
+    QueueStatisticsResponse,
+    TenantStatisticsResponse,
+    TypeStatisticsResponse,
+)
+from quorate.gateway.statistics.throughput import StatisticsResponse
+from quorate.gateway.statistics.window import RANGES, Window
+
+T = TypeVar("T")
+
+resource = Resource("/statistics")
+_get = partial(resource.get, roles=READ, scope=OWN_QUEUES, problems=["upgrade_pending"])
+
+RANGE = Field(
+    "range",
+    field_types.one_of({name: tier for tier, name in enumerate(RANGES)}),
+    "How far to look back.",
+    default="1h",
+)
+
+
+class _Wanted(NamedTuple):
+    query: GetStatistics
+    limit: int
+    reading: Reading
+
+
+def _query_of(table: str, name: Field[str] | None = None, limit: int = 100) -> QueryParser[_Wanted]:
+    def convert(members: Members) -> _Wanted:
+        named = None if name is None else members.get(name, None)
+        query = GetStatistics(table, members[RANGE], members.get(QUEUE, None), named)
+        return _Wanted(query, queries.limit_of(members, limit), queries.reading_of(members))
+
+    filters = (QUEUE,) if name is None else (QUEUE, name)
+    return queries.query_of(convert, RANGE, *filters, queries.LIMIT, *queries.FRESHNESS)
+
+
+@_get("", query=_query_of("queues", limit=10))
+async def get_statistics(call: Call, wanted: _Wanted) -> Reply[StatisticsResponse]:
+    """Get how many tasks came, waited, ran and ended over time, and the busiest queues."""
+    return await _answer(call, wanted, throughput.summarize)
+
+
+@_get("/types", query=_query_of("types", TYPE))
+async def get_type_statistics(call: Call, wanted: _Wanted) -> Reply[TypeStatisticsResponse]:
+    """Get the failures and durations of the busiest task types, by code version."""
+    return await _answer(call, wanted, breakdowns.by_type)
+
+
+@_get("/tenants", query=_query_of("tenants", TENANT))
+async def get_tenant_statistics(call: Call, wanted: _Wanted) -> Reply[TenantStatisticsResponse]:
+    """Get the failures and durations of the busiest tenants."""
+    return await _answer(call, wanted, breakdowns.by_tenant)
+
+
+@_get("/queues", query=_query_of("types", TYPE))
+async def get_queue_statistics(call: Call, wanted: _Wanted) -> Reply[QueueStatisticsResponse]:
+    """Get the failures and durations of the busiest queues."""
+    return await _answer(call, wanted, breakdowns.by_queue)
+
+
+async def _answer(
+    call: Call, wanted: _Wanted, summarize: Callable[[TableView, Window, int], Awaitable[T]]
+) -> Reply[T]:
+    service, tier = call.service, wanted.query.tier
+    await service.check_rules(STATISTICS_FROM, "statistics")
+    answered = await service.read(wanted.query, wanted.reading)
+    view, machine = answered.value, service.replica.machine
+    # This node's system clock may be wrong, and the newest entry may be old.
+    idle_ms = max(0, service.replica.cluster_now_ms() - machine.cluster_time_ms)
+    now_ms = machine.wall_time_ms + idle_ms
+    window = Window(RANGES[tier], RANGES_MS[tier], view.step_ms, now_ms, machine.calendar_offset_ms)
+
+    async def compute() -> Reply[T]:
+        summary = await summarize(view, window, wanted.limit)
+        return Reply(summary, headers=read_headers(answered, wanted.reading))
+
+    key = summarize, wanted, renewed_caller()
+    return await service.costly_answers.get(key, compute, may_reuse=wanted.reading == STALE)

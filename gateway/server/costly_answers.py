@@ -1,0 +1,37 @@
+"""Reuses answers that took long to compute, so that polling them costs a node little."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+
+REUSE_FACTOR = 500  # An answer is reused for this many times as long as it took to compute.
+SECONDS_MAX = 30.0
+ANSWERS_MAX = 16
+
+
+class CostlyAnswers:
+    """The newest answers, each with the time until which it may be reused."""
+
+    def __init__(self) -> None:
+        self._answers: dict[Hashable, tuple[float, Any]] = {}
+        self._computing = asyncio.Lock()  # One at a time, which limits the memory in use.
+
+    async def get(
+        self, key: Hashable, compute: Callable[[], Awaitable[T]], *, may_reuse: bool
+    ) -> T:
+        """The result of *compute*. *key* must include all that it depends on, but for time."""
+        now = asyncio.get_running_loop().time
+        async with self._computing:
+            started = now()
+            until, answer = self._answers.pop(key, (started, None))
+            if not may_reuse or until <= started:
+                answer = await compute()
+                until = now() + min(SECONDS_MAX, (now() - started) * REUSE_FACTOR)
+            self._answers[key] = until, answer
+            if len(self._answers) > ANSWERS_MAX:
+                del self._answers[next(iter(self._answers))]
+            return cast("T", answer)

@@ -1,0 +1,1 @@
+"""Turns the tables of the statistics into the responses of `/statistics`."""

@@ -1,0 +1,198 @@
+"""How many tasks came, waited, ran and ended: in all queues together, and in the busiest."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import Annotated, TypedDict
+
+from quorate.cluster.state_machine.records.figures import Figures
+from quorate.cluster.state_machine.records.statistics import SAMPLE_MS, Period
+from quorate.cluster.state_machine.statistics.queries import TableView
+from quorate.gateway.schema.responses import Count, Seconds
+from quorate.gateway.server import time_slices
+from quorate.gateway.statistics.window import ShownWindow, Window
+
+_Counts = Annotated[list[Count | None], "Null before the cluster began to count."]
+_Means = Annotated[list[float | None], "The mean of the samples; null if it is unknown."]
+
+
+class _Totals(TypedDict):
+    submitted: Count
+    completed: Count
+    failed: Annotated[Count, "Tasks that have failed for good."]
+    failed_attempts: Count
+
+
+class _Now(TypedDict):
+    waiting: Count
+    running: Count
+    oldest_seconds: Seconds
+
+
+class _QueueSteps(TypedDict):
+    completed: _Counts
+    waiting: _Means
+
+
+class _Steps(_QueueSteps):
+    submitted: _Counts
+    failed: _Counts
+    failed_attempts: _Counts
+    running: _Means
+    oldest_seconds: Annotated[list[Seconds | None], "The longest wait in any sample."]
+
+
+class _Queue(TypedDict):
+    queue: str
+    totals: _Totals
+    now: _Now
+    steps: _QueueSteps
+
+
+class StatisticsResponse(ShownWindow):
+    steps: _Steps
+    now: _Now
+    totals: _Totals
+    previous: Annotated[_Totals | None, "`totals` one range earlier, if the cluster counted then."]
+    queues: Annotated[list[_Queue], "The busiest first."]
+
+
+class _Series:
+    """The figures of one queue, or of all."""
+
+    def __init__(self) -> None:
+        self.steps: defaultdict[int, Figures] = defaultdict(Figures)
+        self.now = Figures()
+
+
+async def summarize(view: TableView, window: Window, limit: int) -> StatisticsResponse:
+    """Add up the table of queues."""
+    periods = (*view.periods, Period(view.periods[-1].start_ms, 1, view.sample))
+    if window.step_of(periods[-1].start_ms) < window.steps - 1:  # Nothing has happened since.
+        periods += (Period(window.now_ms, 1, view.sample),)
+    total = _Series()
+    samples: Counter[int] = Counter()
+    totals: defaultdict[str, Figures] = defaultdict(Figures)
+    for period in periods:
+        await time_slices.next_step()
+        step = window.step_of(period.start_ms)
+        samples[step] += period.samples
+        for (queue, _, _), plain in view.rows(period.packed):
+            total.steps[step].add_counts(plain)
+            if queue and step >= 0:
+                totals[queue].add_counts(plain)
+    names = sorted(totals, key=lambda name: (-totals[name].activity, name))[:limit]
+    queues = await _series_of(names, view, periods, window)
+    for (queue, _, _), plain in view.rows(view.sample):
+        total.now.add_counts(plain)
+        if queue in queues:
+            queues[queue].now.add_counts(plain)
+    chart = _Chart(window, window.step_of(view.since_ms), samples)
+    has_previous = view.since_ms <= window.start_ms - window.range_ms
+    return {
+        **window.shown(),
+        "steps": chart.all_steps(total),
+        "now": _now(total.now),
+        "totals": _totals(total, range(window.steps)),
+        "previous": _previous(total, window) if has_previous else None,
+        "queues": await time_slices.each(lambda name: chart.queue(name, queues[name]), names),
+    }
+
+
+async def _series_of(
+    names: Iterable[str], view: TableView, periods: Iterable[Period], window: Window
+) -> dict[str, _Series]:
+    queues = {name: _Series() for name in names}
+    for period in periods:
+        await time_slices.next_step()
+        step = window.step_of(period.start_ms)
+        for (queue, _, _), plain in view.rows(period.packed):
+            if queue in queues:
+                queues[queue].steps[step].add_counts(plain)
+    return queues
+
+
+class _Chart:
+    """Turns a series into lists with a value for each step."""
+
+    def __init__(self, window: Window, first_step: int, samples: Counter[int]) -> None:
+        self._window = window
+        self._first_step = first_step  # In which the cluster began to count.
+        self._samples = samples
+
+    def all_steps(self, series: _Series) -> _Steps:
+        return {
+            "submitted": self._counts(series, "submitted"),
+            "completed": self._counts(series, "completed"),
+            "failed": self._counts(series, "failed"),
+            "failed_attempts": self._counts(series, "failed_attempts"),
+            "waiting": self._means(series, "waiting"),
+            "running": self._means(series, "running"),
+            "oldest_seconds": self._filled(
+                {step: series.steps[step].oldest_ms / 1000 for step in self._samples}
+            ),
+        }
+
+    def queue(self, name: str, series: _Series) -> _Queue:
+        return {
+            "queue": name,
+            "totals": _totals(series, range(self._window.steps)),
+            "now": _now(series.now),
+            "steps": {
+                "completed": self._counts(series, "completed"),
+                "waiting": self._means(series, "waiting"),
+            },
+        }
+
+    def _counts(self, series: _Series, name: str) -> list[int | None]:
+        return [
+            None if step < self._first_step else getattr(series.steps[step], name)
+            for step in range(self._window.steps)
+        ]
+
+    def _means(self, series: _Series, name: str) -> list[float | None]:
+        sampled = self._samples.items()
+        return self._filled(
+            {step: round(getattr(series.steps[step], name) / count, 2) for step, count in sampled}
+        )
+
+    def _filled(self, sampled: dict[int, float]) -> list[float | None]:
+        """A step without samples had no log entries, so the last sample before it still held.
+
+        That sample is known if its step had only one, or if all were 0.
+        """
+        values: list[float | None] = []
+        held = sampled.get(max((step for step in sampled if step < 0), default=-1))
+        for step in range(self._window.steps):
+            held = sampled.get(
+                step, held if self._window.step_ms == SAMPLE_MS or not held else None
+            )
+            values.append(held)
+        return values
+
+
+def _previous(series: _Series, window: Window) -> _Totals:
+    """The earlier window ends within the first step of this one, so a part of that step counts."""
+    whole, first = _totals(series, range(1 - window.steps, 0)), series.steps[0]
+    share = window.now_ms % window.step_ms / window.step_ms
+    return {
+        "submitted": whole["submitted"] + round(first.submitted * share),
+        "completed": whole["completed"] + round(first.completed * share),
+        "failed": whole["failed"] + round(first.failed * share),
+        "failed_attempts": whole["failed_attempts"] + round(first.failed_attempts * share),
+    }
+
+
+def _totals(series: _Series, steps: range) -> _Totals:
+    rows = [row for step, row in series.steps.items() if step in steps]
+    return {
+        "submitted": sum(row.submitted for row in rows),
+        "completed": sum(row.completed for row in rows),
+        "failed": sum(row.failed for row in rows),
+        "failed_attempts": sum(row.failed_attempts for row in rows),
+    }
+
+
+def _now(row: Figures) -> _Now:
+    return {"waiting": row.waiting, "running": row.running, "oldest_seconds": row.oldest_ms / 1000}

@@ -1,0 +1,51 @@
+"""The steps of time that a response covers."""
+
+from __future__ import annotations
+
+from typing import Annotated, NamedTuple, TypedDict
+
+from quorate.gateway.schema import timestamps
+from quorate.gateway.schema.responses import Count, Time, one_of
+
+RANGES = ("10m", "1h", "6h", "24h", "7d")  # The names of `RANGES_MS`.
+
+
+class ShownWindow(TypedDict):
+    range: Annotated[str, one_of(RANGES)]
+    since: Annotated[Time, "When the first step began."]
+    until: Annotated[Time, "Now. The last step is still in progress."]
+    step_seconds: Count
+
+
+class Window(NamedTuple):
+    """The step in progress, and the whole steps of a range before it. Times are wall times."""
+
+    name: str
+    range_ms: int
+    step_ms: int
+    now_ms: int
+    calendar_offset_ms: int
+
+    @property
+    def steps(self) -> int:
+        return self.range_ms // self.step_ms + 1
+
+    @property
+    def start_ms(self) -> int:
+        return self.now_ms - self.now_ms % self.step_ms - self.range_ms
+
+    def step_of(self, time_ms: int) -> int:
+        """The index of the step with this time; negative before the first."""
+        return (time_ms - self.start_ms) // self.step_ms
+
+    def written(self, time_ms: int) -> str:
+        """The date of a wall time."""
+        return timestamps.written(time_ms + self.calendar_offset_ms)
+
+    def shown(self) -> ShownWindow:
+        return {
+            "range": self.name,
+            "since": self.written(self.start_ms),
+            "until": self.written(self.now_ms),
+            "step_seconds": self.step_ms // 1000,
+        }

@@ -1,0 +1,126 @@
+"""`quorate types` and `quorate tenants`: failures and durations of the last week."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+import click
+
+from quorate.gateway.client.client import Client
+from quorate.gateway.statistics.window import RANGES
+from quorate.node.commands.calls import with_client
+from quorate.node.commands.options import client_options
+from quorate.node.commands.output import print_table
+from quorate.node.terminal import echo
+
+F = TypeVar("F", bound=Callable[..., Any])
+Row = Mapping[str, Any]
+
+FIGURES = ("completed", "failed", "failure_rate", "wait", "wait_p95", "run", "run_p95")
+LEAST_FIRST = ("wait_p95", "failed", "first_seen", "wait", "run_p95")
+
+
+def _selecting(command: F) -> F:
+    options = (
+        click.argument("name", required=False),
+        click.option(
+            "--range",
+            type=click.Choice(RANGES),
+            default="24h",
+            show_default=True,
+            help="How far to look back.",
+        ),
+        click.option("--queue", help="Only tasks in this queue."),
+        click.option(
+            "--limit",
+            type=click.IntRange(1, 1_000),
+            default=100,
+            show_default=True,
+            help="List this many of the busiest.",
+        ),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@click.command()
+@_selecting
+@client_options
+def types(
+    *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
+) -> int:
+    """List the busiest task types, and what has changed with their newest code version.
+
+    With NAME, list the code versions of that type. `wait` and `run` are medians. The failure rate
+    counts attempts, also those that were retried.
+    """
+
+    async def work(client: Client) -> int:
+        answer = await client.type_statistics(name, **selection)
+        rows, columns = answer["types"], ["type", *FIGURES]
+        if name is not None and rows and not wants_json:
+            newest, *older = rows[0]["versions"] or rows
+            rows = [{**newest, "change": rows[0]["change"]}, *older]
+            columns[:1] = "code_version", "first_seen"
+        if any(row.get("change") for row in rows):
+            columns.append("change")
+        _print(answer, rows, columns, wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+@click.command()
+@_selecting
+@client_options
+def tenants(
+    *, name: str | None, url: str, patience: float, wants_json: bool, **selection: Any
+) -> int:
+    """List the busiest tenants, or show the tenant NAME. `wait` and `run` are medians."""
+
+    async def work(client: Client) -> int:
+        answer = await client.tenant_statistics(name, **selection)
+        _print(answer, answer["tenants"], ("tenant", *FIGURES), wants_json=wants_json)
+        return 0
+
+    return with_client(url, patience, work)
+
+
+def _print(answer: Row, rows: list[Row], columns: Sequence[str], *, wants_json: bool) -> None:
+    if wants_json:
+        print_table(rows, columns, wants_json=True)
+    elif rows:
+        others = [{columns[0]: "(others)", **answer["other"]}] if answer["other"] else []
+        print_table(map(_in_words, rows + others), columns, least_first=LEAST_FIRST)
+    else:
+        echo(f"no such tasks have run in the last {answer['range']}")
+
+
+def _in_words(row: Row) -> Row:
+    shown = {**row, "change": row.get("change") and _change(row["change"])}
+    if row["attempts"]:
+        shown["failure_rate"] = f"{row['failure_rate']:.1%}"
+        for name in ("wait", "run"):
+            shown[name] = _duration(row[name]["median_seconds"])
+            shown[f"{name}_p95"] = _duration(row[name]["p95_seconds"])
+    return shown
+
+
+def _change(change: Row) -> str:
+    ratios = f"median x{change['run_median_ratio']:.2f}, p95 x{change['run_p95_ratio']:.2f}"
+    verdicts = {
+        "failing": f"fails more ({change['failure_rate_difference']:+.1%})",
+        "slower": f"slower ({ratios})",
+        "faster": f"faster ({ratios})",
+    }
+    verdict = verdicts.get(change["verdict"], change["verdict"].replace("_", " "))
+    return f"{change['code_version'] or 'no version'}: {verdict}"
+
+
+def _duration(seconds: float) -> str:
+    for unit, length in (("h", 3600), ("min", 60), ("s", 1)):
+        if seconds >= length:
+            return f"{seconds / length:.1f} {unit}"
+    return f"{seconds * 1000:.0f} ms"

@@ -1,0 +1,76 @@
+"""What the statistics count, and that snapshots keep it."""
+
+import pytest
+
+from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.handlers import QUERIES
+from quorate.cluster.state_machine.records.statistics import OTHER, STATISTICS_FROM, merged
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm
+from quorate.cluster.state_machine.scope import UsesQueue
+from quorate.cluster.state_machine.statistics.queries import GetStatistics
+from tests.cluster.state_machine.copying import copy_of
+
+
+@pytest.fixture
+def counting(driver):
+    driver.do(BeginTerm(lease_ms=100_000_000, heartbeat_ms=5_000, memory_bytes_max=1 << 30))
+    driver.do(RaiseVersion(STATISTICS_FROM))
+    return driver
+
+
+def rows(driver, table):
+    return merged(each.packed for each in driver.machine.answer(GetStatistics(table, 1)).periods)
+
+
+def test_earlier_rules_count_nothing(driver):
+    driver.do(RaiseVersion(STATISTICS_FROM - 1))
+    driver.worker()
+    driver.submit("a")
+    driver.fail("a", retry=False)
+
+    assert rows(driver, "types") == rows(driver, "queues") == {}
+
+
+def test_an_attempt_counts_once_for_its_queue_its_type_and_version_and_its_tenant(counting):
+    counting.submit("a", "b", tenant="acme", priority=3)
+    counting.after(7)
+    counting.worker(code_version="v1")
+    counting.after(3)
+    counting.complete("a")
+    counting.complete("a")
+    counting.after(120_000)
+    counting.fail("b", retry=False)
+
+    row = rows(counting, "types")["default", "t", "v1"]
+    assert (row.completed, row.failed, row.failed_attempts) == (1, 1, 1)
+    assert (row.waited, row.busy_ms) == ({7: 1, 10: 1}, 120_003)
+    assert row.last_ms - row.first_ms == 120_000
+    assert rows(counting, "tenants")["default", "acme", ""].plain == row.plain
+    queue = rows(counting, "queues")["default", "", ""]
+    assert (queue.submitted, queue.completed, queue.failed, queue.running) == (2, 1, 1, 1)
+
+
+def test_a_snapshot_has_the_open_and_the_closed_periods(counting):
+    counting.worker()
+    for name in "abc":
+        counting.submit(name)
+        counting.after(200_000)
+        counting.fail(name, retry=False)
+
+    copy = copy_of(counting.machine)
+
+    for query in (GetStatistics(name, tier) for name in ("queues", "types") for tier in (0, 4)):
+        assert copy.answer(query) == counting.machine.answer(query)
+
+
+def test_a_limited_reader_gets_neither_other_queues_nor_the_unnamed_rest(counting):
+    counting.submit("a", queue="mine")
+    counting.submit("b", queue="theirs")
+
+    def keys(**query):
+        view = counting.machine.answer(GetStatistics("queues", 0, **query))
+        return [key for key, _ in view.rows(view.sample)]
+
+    assert keys() == [OTHER, ("mine", "", ""), ("theirs", "", "")]
+    assert keys(sees=lambda queue: queue != "theirs") == keys(queue="mine") == [("mine", "", "")]
+    assert QUERIES[GetStatistics].scope(GetStatistics("types", 0, "q")) == (UsesQueue("q"),)
