@@ -53,7 +53,7 @@ R = TypeVar("R")
 A = TypeVar("A")
 
 CHANGE_TIMEOUT_SECONDS = 90.0  # Includes waiting until a new member has caught up.
-_CHECK_SECONDS = 0.01  # The minimum interval between checks that need not run on every tick.
+_CHECK_SECONDS = 0.03  # The minimum interval between checks that need not run on every tick.
 
 
 class Replica:
@@ -275,6 +275,8 @@ class Replica:
             NotCaughtUp: this node did not apply *min_index* in time.
             Overloaded: the read would have to wait, and too many requests are waiting.
         """
+        if min_index:
+            self._engine.want_entries()
         is_linearizable = consistency is Consistency.LINEARIZABLE
         if not is_linearizable and min_index <= self._engine.applied_index:
             return
@@ -489,6 +491,8 @@ class Replica:
             self._maintenance.look()
         else:
             self._clock.follow_leader(self._driver.leader_connection)
+            if self._watches.are_awaited:
+                self._engine.want_entries()
 
     def peer_message(self, peer: str, channel: Channel, content: Any) -> None:
         if channel is Channel.SNAPSHOT:

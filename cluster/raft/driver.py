@@ -210,6 +210,9 @@ class Driver:
         self._last_seen[connection.peer] = _seen(connection)
         self.engine.peer_disconnected(connection.peer)
         self._hooks.peer_disconnected(connection.peer)
+        if connection.peer == self.engine.leader and self._timer and not self.is_stopped:
+            self._timer.cancel()
+            self._set_timer()
         self.wake()
 
     def frame_received(self, connection: PeerConnection, channel: Channel, content: Any) -> None:
@@ -299,12 +302,20 @@ class Driver:
     def _on_timer(self) -> None:
         if self.is_stopped:
             return  # After a failure this node stays silent, so that the other members notice.
-        self._timer = self._loop.call_later(self._timing.heartbeat / 3, self._on_timer)
+        self._set_timer()
         if self._is_writing:
             self.engine.mind_the_disk(self.disk_speed.writing_seconds())
         self.disk_speed.look()
         self._log.evict(self.engine.applied_index)
         self.turn()
+
+    def _set_timer(self) -> None:
+        """Tick three times per heartbeat interval, or once while a leader's messages arrive."""
+        seconds = self._timing.heartbeat
+        patience = self.engine.election_deadline - self._loop.time()
+        if self.leader_connection is None or patience < 3 * seconds:
+            seconds /= 3
+        self._timer = self._loop.call_later(seconds, self._on_timer)
 
     def turn(self) -> None:
         """Tick now, and cancel any tick that `wake` scheduled. Must not be called from a hook."""
@@ -331,9 +342,13 @@ class Driver:
             self.fail(error)
 
     def _plan_batch(self) -> None:
-        if self._batch_timer is None and self.engine.next_batch_at < math.inf:
-            at = self.engine.next_batch_at + _TIMER_RESOLUTION_SECONDS
+        due_at = self.engine.next_batch_at
+        if self._batch_timer is None and due_at < math.inf:
+            at = due_at + _TIMER_RESOLUTION_SECONDS
             self._batch_timer = self._loop.call_at(at, self._on_batch_timer)
+        elif self._batch_timer is not None and due_at == math.inf:
+            self._batch_timer.cancel()  # Waking up for nothing would cost much more.
+            self._batch_timer = None
 
     def _on_batch_timer(self) -> None:
         self._batch_timer = None

@@ -222,6 +222,7 @@ _RULES: dict[str, Callable[[Engine, str, Message], bool]] = {
     "append_entries": Engine._rule_append,
     "next_node_idx": Engine._rule_ack,
     "committed": Engine._rule_committed,
+    "entries_wanted": Engine._rule_entries_wanted,
     "heartbeat": Engine._rule_heartbeat,
     "heartbeat_ack": Engine._rule_heartbeat_ack,
     "request_vote": Engine._rule_vote_request,

@@ -7,11 +7,15 @@ every append message is rewritten here (defects D1, D2, D4 and D11 in `raft.md`)
 
 from __future__ import annotations
 
+import math
+
 from quorate.cluster.crash_points import reach
 from quorate.cluster.errors import BrokenPromise
 from quorate.cluster.raft.elections import Elector
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Configuration
+
+WANTED_HEARTBEATS = 10  # For how many heartbeat intervals `want_entries` holds.
 
 
 class Follower(Elector):
@@ -22,7 +26,15 @@ class Follower(Elector):
         # A pair (term, index). Up to `index`, this log is known to match the log of the leader of
         # `term`.
         self._matched = (0, 0)
+        self._wanted_until = -math.inf
         super().__init__(settings)
+
+    def want_entries(self) -> None:
+        """Somebody watches this node's state, so entries must not wait for the next heartbeat."""
+        now = self.clock()
+        if now >= self._wanted_until and self.leader is not None and not self.is_leader:
+            self.dispatch(self.leader, {"type": "entries_wanted"}, is_urgent=True)
+        self._wanted_until = now + WANTED_HEARTBEATS * self.timing.heartbeat
 
     def installed(self, index: int, term: int, configuration: Configuration) -> None:
         """Continue from a snapshot that was just installed, and tell the leader.
@@ -172,6 +184,7 @@ class Follower(Elector):
         is_reset = next_index is None
         if next_index is None:
             next_index = max(self.commit_index, self.log.first_index) + 1
-        self.dispatch(
-            peer, {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
-        )
+        answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": is_reset}
+        if not is_reset and self.clock() >= self._wanted_until:
+            answer["may_lag"] = True
+        self.dispatch(peer, answer)

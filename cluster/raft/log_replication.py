@@ -7,7 +7,8 @@ Builds on `follower.py`.
 A follower that is serving clients gets entries and commit indexes at once. The fastest followers
 also get entries at once, but only as many of them as the leader needs for a majority. All other
 entries and commit indexes are sent in batches, because no client waits for them. Batches save the
-followers much processing time.
+followers much processing time. If nobody even watches a follower's state, and there are few
+entries, the heartbeats serve as its batches.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ BATCH_ENTRIES = 1_024
 STALL_TIMEOUTS = 5  # A leader steps down if a disk write takes this many election timeouts.
 FLIGHT_ENTRIES = 4_096  # The limit for entries that were sent to a follower but not acknowledged.
 BATCH_SECONDS = 0.01  # The time between two batches for a follower without clients.
+LAG_ENTRIES = 32  # A follower that nobody watches gets a batch once it lacks this many.
+RACE_SECONDS = 0.5  # This often, all followers get an entry at once, to find the fastest.
 # After a request from a follower, the leader assumes for this long that the follower has clients.
 # Even an idle follower asks for the commit index every 2 s. This value must be much lower than
 # that, or every follower would always seem to have clients.
@@ -40,6 +43,8 @@ class Replicator(Follower):
     def __init__(self, settings: EngineSettings) -> None:
         self.round = 0  # The newest heartbeat round of this leader, for `ReadIndex`.
         self.next_batch_at = math.inf  # When the next delayed batch must be sent.
+        # The oldest uncommitted entry, and since when it has been the oldest.
+        self._awaited = (0, 0.0)
         super().__init__(settings)
 
     def peer_connected(self, peer: str, incarnation: str) -> None:
@@ -126,13 +131,15 @@ class Replicator(Follower):
     def _replicate_news(self) -> None:
         """Send each follower its missing entries. Up-to-date followers get the new commit index."""
         now = self.clock()
+        if self._awaited[0] != self.commit_index + 1 <= self.log.last_index:
+            self._awaited = (self.commit_index + 1, now)
         for peer, progress in self._roster.items():
             lacks_entries = self._lacks_entries(peer, progress)
             if not (
                 lacks_entries or (progress.is_linked and progress.sent_commit < self.commit_index)
             ):
                 continue
-            due_at = progress.sent_at + BATCH_SECONDS
+            due_at = self._batch_due_at(progress)
             if progress.has_clients_until < now < due_at:
                 self.next_batch_at = min(self.next_batch_at, due_at)
                 if lacks_entries and self._is_needed(progress):
@@ -143,6 +150,17 @@ class Replicator(Follower):
                 self._send_append(peer, progress, BATCH_ENTRIES)
             else:
                 self._announce_commit(peer)
+
+    def _batch_due_at(self, progress: PeerProgress) -> float:
+        """When a follower without clients gets what it lacks, unless a heartbeat comes first."""
+        due_at, last_index = progress.sent_at + BATCH_SECONDS, self.log.last_index
+        held_index = min(progress.sent_commit, progress.next_index)
+        if not progress.may_lag or last_index - held_index >= LAG_ENTRIES:
+            return due_at
+        if self.commit_index == last_index:
+            return math.inf
+        stalled_at = self._awaited[1] + BATCH_SECONDS  # The fastest followers have not answered.
+        return max(due_at, min(stalled_at, progress.sent_at + RACE_SECONDS))
 
     def _is_needed(self, progress: PeerProgress) -> bool:
         """Whether this follower must get new entries at once.
@@ -212,6 +230,7 @@ class Replicator(Follower):
             # pysyncobj would accept an acknowledgement from another term (defect D13).
             return False
         progress = self._roster[peer]
+        progress.may_lag = "may_lag" in message
         if message["reset"]:
             # A delayed rejection must not undo an acknowledgement from this term (defect D2).
             if message["next_node_idx"] <= progress.held_index:
@@ -226,6 +245,8 @@ class Replicator(Follower):
             if progress.next_index > self.log.sendable_after:
                 self.replicate_soon()
         else:
+            if message["next_node_idx"] - 1 > progress.match_index:
+                progress.matched_at = self.clock()
             progress.acknowledged(message["next_node_idx"] - 1)
             if progress.is_counted and self._roster.is_complete:
                 self.set_match(progress.node, progress.match_index)
@@ -253,6 +274,10 @@ class Replicator(Follower):
             and progress.is_counted
             and not self.is_changing
         )
+
+    def _rule_entries_wanted(self, peer: str, _message: Message) -> bool:
+        self.note_clients(peer)  # Until the next acknowledgement, which lacks `may_lag`.
+        return False
 
     def _rule_heartbeat_ack(self, peer: str, message: Message) -> bool:
         if message["from_term"] == self.term and self.is_leader:

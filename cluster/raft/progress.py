@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, ItemsView
-from operator import attrgetter
 from typing import Any
 
 from quorate.cluster.raft.membership import Configuration, Stage
-
-_match_index = attrgetter("match_index")
 
 
 class PeerProgress:
@@ -24,6 +21,8 @@ class PeerProgress:
         "is_counted",
         "is_linked",
         "match_index",
+        "matched_at",
+        "may_lag",
         "next_index",
         "node",
         "round",
@@ -39,6 +38,8 @@ class PeerProgress:
         self.is_counted = False  # Whether the peer is a member whose votes and answers count.
         self.next_index = next_index  # The next entry to send.
         self.match_index = 0  # Up to this index, the peer's log is known to match the leader's.
+        self.matched_at = 0.0  # When `match_index` last grew.
+        self.may_lag = False  # Whether the peer has said that nobody on it waits for entries.
         self.held_index = 0  # The highest index that the peer has acknowledged in this term.
         self.round = 0  # The newest heartbeat round that the peer has answered.
         self.sent_at = -math.inf  # When the leader last sent the peer a batch.
@@ -160,9 +161,9 @@ class Roster:
             progress.forget()
 
     def fastest(self, count: int) -> list[PeerProgress]:
-        """The *count* connected members with the longest logs. In a tie, the lower id wins."""
+        """The *count* connected members with the longest logs. In a tie, the earlier one wins."""
         peers = [each for each in self._active.values() if each.is_linked and each.is_counted]
-        peers.sort(key=_match_index, reverse=True)
+        peers.sort(key=_speed_rank)
         return peers[:count]
 
     def reached_by(
@@ -184,3 +185,7 @@ class Roster:
         if peer not in self._all:
             self._all[peer] = PeerProgress(self._make_node(peer), next_index)
         return self._all[peer]
+
+
+def _speed_rank(progress: PeerProgress) -> tuple[int, float]:
+    return -progress.match_index, progress.matched_at

@@ -37,6 +37,10 @@ class From(Enum):
 class Subscriber(Protocol):
     """Receives events while the node applies the log. Its methods must not block or raise."""
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether anybody would notice if events came late."""
+
     def dispatch(self, *events: Event) -> None:
         """Handle the next events."""
 
@@ -172,6 +176,11 @@ class Watches:
         self._history = History(machine.answer(GetEventSpan()).newest)
         self._open: dict[Watch, None] = {}
         self._subscribers: list[Subscriber] = []
+
+    @property
+    def are_awaited(self) -> bool:
+        """Whether anybody on this node waits for events."""
+        return bool(self._open) or any(each.has_waiters for each in self._subscribers)
 
     @contextmanager
     def subscribed(self, subscriber: Subscriber) -> Iterator[None]:

@@ -105,6 +105,11 @@ class Notifier:
             self.missed()
             await asyncio.Event().wait()
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether there is any subscriber."""
+        return bool(self._by_task or self._by_worker or self._by_key)
+
     def dispatch(self, *events: Event) -> None:
         """Count the events, and pass each to the subscribers of its task, worker or key."""
         self._count(events)

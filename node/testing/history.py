@@ -85,6 +85,8 @@ class _AllBodies(Bodies):
 class History:
     """Follows the cluster's events, as a `Subscriber`."""
 
+    has_waiters = True
+
     def __init__(self, machine: StateMachine) -> None:
         self.raised: Raised = {}
         self.runs: Counter[str] = Counter()  # The leases of each task since it was last cleared.

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
-from quorate.cluster.raft.log_replication import BATCH_SECONDS
+from quorate.cluster.raft.log_replication import BATCH_SECONDS, LAG_ENTRIES, RACE_SECONDS
 from tests.cluster.raft.stands import MakeStand, Stand
 
 
@@ -19,9 +21,18 @@ def leader(make_stand: MakeStand) -> Stand:
     return stand
 
 
-def acknowledge(leader: Stand, *peers: str) -> None:
+@pytest.fixture
+def unwatched(leader: Stand) -> Stand:
+    """A leader whose followers have nobody who waits for entries."""
+    acknowledge(leader, "node2", "node3", may_lag=True)
+    leader.passes(2 * BATCH_SECONDS)
+    return leader
+
+
+def acknowledge(leader: Stand, *peers: str, **more: bool) -> None:
+    next_index = leader.engine.log.last_index + 1
     for peer in peers:
-        leader.hears(peer, "next_node_idx", next_node_idx=leader.engine.log.last_index + 1, reset=0)
+        leader.hears(peer, "next_node_idx", next_node_idx=next_index, reset=0, **more)
     leader.passes(0)
 
 
@@ -72,3 +83,68 @@ def test_a_disconnected_follower_is_replaced_at_once(leader: Stand) -> None:
     leader.engine.peer_disconnected("node2")
 
     assert write(leader) == ["node3"]
+
+
+def test_of_followers_with_equal_logs_the_earlier_one_counts_as_faster(leader: Stand) -> None:
+    write(leader)
+    leader.passes(BATCH_SECONDS)
+    acknowledge(leader, "node3")
+    leader.passes(BATCH_SECONDS / 2)
+    acknowledge(leader, "node2")
+    leader.outbox.sent.clear()
+
+    assert write(leader) == ["node3"]
+
+
+def test_an_unwatched_follower_gets_entries_with_the_heartbeat(unwatched: Stand) -> None:
+    assert write(unwatched) == ["node2"]
+    acknowledge(unwatched, "node2", may_lag=True)
+    assert (unwatched.outbox.sent, unwatched.engine.next_batch_at) == ([], math.inf)
+
+    unwatched.passes(unwatched.engine.timing.heartbeat)
+
+    assert unwatched.says("append_entries") == ["node2", "node3"]
+
+
+def test_an_unwatched_follower_gets_an_entry_that_is_not_committed_soon(unwatched: Stand) -> None:
+    write(unwatched)
+
+    unwatched.passes(BATCH_SECONDS)
+
+    assert unwatched.says("append_entries") == ["node3"]
+
+
+def test_an_unwatched_follower_does_not_fall_far_behind(unwatched: Stand) -> None:
+    receivers = []
+    for _ in range(LAG_ENTRIES + 1):
+        receivers += write(unwatched)
+        acknowledge(unwatched, "node2", may_lag=True)
+
+    assert receivers.count("node3") == 1
+
+
+def test_unwatched_followers_sometimes_get_an_entry_at_the_same_time(unwatched: Stand) -> None:
+    unwatched.passes(RACE_SECONDS)
+    unwatched.outbox.sent.clear()
+
+    assert write(unwatched) == ["node2", "node3"]
+
+
+def test_a_follower_gets_what_it_lacks_as_soon_as_somebody_waits(unwatched: Stand) -> None:
+    write(unwatched)
+    acknowledge(unwatched, "node2", may_lag=True)
+
+    unwatched.hears("node3", "entries_wanted")
+    unwatched.passes(0)
+
+    assert unwatched.says("append_entries") == ["node3"]
+
+
+def test_a_follower_says_once_that_somebody_waits(make_stand: MakeStand) -> None:
+    follower = make_stand("node1")
+    follower.hears("node2", "heartbeat", round=0)
+
+    follower.engine.want_entries()
+    follower.engine.want_entries()
+
+    assert follower.says("entries_wanted") == ["node2"]
