@@ -132,7 +132,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     }  # fmt: skip
     assert set(DeadLetters.__slots__) == {"_counts", "_tasks"}
     assert set(Operations.__slots__) == {"finished", "open"}
-    assert set(Keys.__slots__) == {"_by_slot", "_later", "in_order", "retention_ms"}
+    assert set(Keys.__slots__) == {"_by_slot", "_later", "expired_ms", "in_order", "retention_ms"}
 
 
 @sources_only
