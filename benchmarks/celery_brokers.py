@@ -83,7 +83,7 @@ def start(name: str, processes: Processes) -> System:
         settings["task_default_queue_type"] = "quorum"
         settings["broker_transport_options"] = {"confirm_publish": True}
     else:
-        nodes = servers.start_redis(processes, syncs=name == "redis-sync")
+        nodes = servers.start_redis(processes, syncs="always" if name == "redis-sync" else None)
         broker = backend = f"redis://{HOST}:{nodes[0].port}"
     settings |= {"broker_url": broker, "result_backend": backend}
     environment = {"CELERY_SETTINGS": json.dumps(settings), "PYTHONPATH": str(BENCHMARKS)}

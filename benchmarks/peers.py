@@ -1,4 +1,4 @@
-"""Compares Quorate with RabbitMQ quorum queues and NATS JetStream, with three nodes each.
+"""Compares Quorate with RabbitMQ, NATS, Celery, Dramatiq and Procrastinate.
 
 The systems run on this host and are measured alternately. `README.md` describes the workloads and
 the settings.
@@ -11,57 +11,133 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+import threading
+import time
+import traceback
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
 from comparison import report, servers
-from comparison.processes import BENCHMARKS, clean_up_on_sigterm, in_new_directory
+from comparison.processes import BENCHMARKS, HOST, Processes, clean_up_on_sigterm, in_new_directory
 from comparison.workloads import WORKLOADS, Figures
 
+from benchmarks import postgres
 from benchmarks.results import say
+from quorate.gateway.access.tokens import described, digest_of, new_token, token_of
 
-# The program and the Python modules that each broker needs.
-BROKERS = {
-    "rabbitmq": ("rabbitmq-server", ("pika", "aio_pika")),
-    "nats": ("nats-server", ("nats",)),
+TURN_SECONDS_MAX = 90  # For the workloads of one system in one round.
+SMALL = ("start", "single", "callers", "batches", "drain", "memory")
+
+
+class System(NamedTuple):
+    workloads: Collection[str]
+    program: str | None = None  # The server that must be installed.
+    modules: tuple[str, ...] = ()
+
+
+SYSTEMS = {
+    "quorate": System(WORKLOADS),
+    "released": System(SMALL),
+    "rabbitmq": System({*SMALL, *report.COLUMNS}, "rabbitmq-server", ("pika", "aio_pika")),
+    "nats": System({*SMALL, *report.COLUMNS}, "nats-server", ("nats",)),
+    "celery": System(report.COLUMNS, "redis-server", ("celery", "redis")),
+    "dramatiq": System(report.COLUMNS, "redis-server", ("dramatiq", "redis")),
+    "procrastinate": System(report.COLUMNS, "postgres", ("procrastinate",)),
 }
 
 
 class Cluster(NamedTuple):
-    """A running cluster, with the Python interpreter and module used to run its client."""
+    """Running servers, and what their client needs."""
 
     nodes: list[servers.Node]
     directory: Path
     python: Path
     module: str
+    environment: dict[str, str]
+
+
+class Comparison:
+    """Collects the figures. A system that fails keeps those that it has, and is not tried again."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.rounds: report.Rounds = {}
+        self.titles: dict[str, str] = {}
+        self.failed: list[str] = []
+        self._options = options
+
+    def measure(self) -> None:
+        """Run the timed workloads in rounds. Then measure memory once, on new nodes."""
+        options = self._options
+        deadline = time.monotonic() + 60 * options.minutes
+        timed = set(options.workloads) - {"memory"}
+        with ExitStack() as stack:
+            kept = {}
+            # Quorate gets new nodes for each turn: they would archive tasks in the others' turns.
+            for system in options.systems:
+                if timed and SYSTEMS[system].program:
+                    with self._surviving(system):
+                        kept[system] = stack.enter_context(running(system, options))
+            for number in range(1, options.rounds + 1):
+                began = time.monotonic()
+                for system in options.systems:
+                    self._take_turn(system, timed, kept.get(system))
+                seconds = time.monotonic() - began
+                say(f"round {number} took {seconds:.0f} s")
+                if number < options.rounds and time.monotonic() + seconds > deadline:
+                    say(f"another round would exceed --minutes {options.minutes:g}")
+                    break
+        if "memory" in options.workloads:
+            for system in options.systems:
+                self._take_turn(system, {"memory"}, None)
+
+    def _take_turn(self, system: str, wanted: set[str], cluster: Cluster | None) -> None:
+        names = [name for name in WORKLOADS if name in wanted and name in SYSTEMS[system].workloads]
+        if not names or system in self.failed:
+            return
+        with self._surviving(system), ExitStack() as stack:
+            cluster = cluster or stack.enter_context(running(system, self._options))
+            for title, workload, figures in run_client(cluster, names, self._options):
+                self.titles[system] = title
+                self.rounds.setdefault(system, {}).setdefault(workload, []).append(figures)
+                say(f"{system}, {workload}: {figures['value']:,.1f}")
+
+    @contextmanager
+    def _surviving(self, system: str) -> Iterator[None]:
+        try:
+            yield
+        except Exception:  # noqa: BLE001 - The other systems are still worth measuring.
+            say(f"{system} has failed:\n{traceback.format_exc()}")
+            self.failed.append(system)
 
 
 def main() -> None:
     options = parse_options()
     clean_up_on_sigterm()
-    rounds: report.Rounds = {system: {} for system in options.systems}
-    for system, results in measure(options):
-        for workload, figures in results.items():
-            rounds[system].setdefault(workload, []).append(figures)
-        values = (f"{workload} {figures['value']:.1f}" for workload, figures in results.items())
-        say(f"{system}: {', '.join(values)}")
-    summary = report.summarize(rounds)
-    print(json.dumps(summary) if options.json else report.markdown(summary))
+    comparison = Comparison(options)
+    try:
+        comparison.measure()
+    finally:  # Also after Ctrl-C.
+        summary = report.summarize(comparison.rounds)
+        print(json.dumps(summary) if options.json else report.markdown(summary, comparison.titles))
+    if comparison.failed:
+        sys.exit(f"failed: {', '.join(comparison.failed)}")
     sys.exit(0 if all(target["met"] for target in summary["targets"]) else 1)
 
 
 def parse_options() -> argparse.Namespace:
-    systems = ["quorate", *BROKERS]
+    systems = [name for name in SYSTEMS if name != "released"]
+    timed = [name for name in WORKLOADS if name != "memory"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=timed)
     parser.add_argument(
         "--released", type=Path, metavar="VENV", help="also measure the Quorate installed in VENV"
     )
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--minutes", type=float, default=12, help="drop rounds that do not fit")
     parser.add_argument("--waiting", type=int, default=200_000, help="tasks for `memory`")
     parser.add_argument("--quick", action="store_true", help="only check that the program runs")
     parser.add_argument("--json", action="store_true", help="print JSON, including each round")
@@ -72,7 +148,7 @@ def parse_options() -> argparse.Namespace:
     if options.released is not None:
         if not (options.released / "bin/quorate").exists():
             parser.error(f"--released: {options.released} has no bin/quorate")
-        options.systems = [*options.systems, "released"]
+        options.systems = ["released", *options.systems]
     if options.quick:
         options.rounds, options.waiting = 1, 2_000
     if missing := list(find_missing(options.systems)):
@@ -81,57 +157,56 @@ def parse_options() -> argparse.Namespace:
 
 
 def find_missing(systems: list[str]) -> Iterator[str]:
-    """Yield the missing dependencies of *systems*, with the commands that install them."""
-    needs = [BROKERS[system] for system in systems if system in BROKERS]
-    if programs := [program for program, _ in needs if not servers.find_program(program)]:
-        yield f"{', '.join(programs)} (`apt-get install {' '.join(programs)}`)"
-    if modules := [module for _, modules in needs for module in modules if not find_spec(module)]:
+    """Yield the missing dependencies of *systems*."""
+    for program in sorted({SYSTEMS[system].program for system in systems} - {None}):
+        if not (postgres.programs() if program == "postgres" else servers.find_program(program)):
+            yield program
+    needed = {module for system in systems for module in SYSTEMS[system].modules}
+    if modules := sorted(module for module in needed if not find_spec(module)):
         yield f"{', '.join(modules)} (`pip install -e '.[peers]'`)"
-
-
-def measure(options: argparse.Namespace) -> Iterator[tuple[str, dict[str, Figures]]]:
-    """Run the timed workloads in rounds. Then measure memory once, on new nodes."""
-    timed = {system: names for system in options.systems if (names := timed_for(system, options))}
-    with ExitStack() as stack:
-        kept = {}
-        # Start RabbitMQ only once, because starting it takes as long as running its workloads.
-        if "rabbitmq" in timed:
-            kept["rabbitmq"] = nullcontext(stack.enter_context(running("rabbitmq", options)))
-        for _ in range(options.rounds):
-            for system, names in timed.items():
-                with kept.get(system) or running(system, options) as cluster:
-                    yield system, run_client(cluster, names, options)
-    if "memory" in options.workloads:
-        for system in options.systems:
-            with running(system, options) as cluster:
-                yield system, run_client(cluster, ["memory"], options)
-
-
-def timed_for(system: str, options: argparse.Namespace) -> list[str]:
-    skipped = {"memory"} if system == "quorate" else {"memory", "drain_default"}
-    return [name for name in WORKLOADS if name in options.workloads and name not in skipped]
 
 
 @contextmanager
 def running(system: str, options: argparse.Namespace) -> Iterator[Cluster]:
-    """Start a new cluster of *system*, and stop it when the context exits."""
-    python = Path(sys.executable)
+    """Start new servers for *system*, and stop them when the context exits."""
+    python, environment = Path(sys.executable), {}
     if system == "released":
         system, python = "quorate", options.released.absolute() / "bin/python"
     with in_new_directory() as processes:
-        if system == "rabbitmq":
-            nodes = servers.start_rabbitmq(processes)
-        elif system == "nats":
-            nodes = servers.start_nats(processes)
-        else:
-            nodes = servers.start_quorate(processes, [python.with_name("quorate")])
-        yield Cluster(nodes, processes.directory, python, f"comparison.{system}_queue")
+        match SYSTEMS[system].program:
+            case "rabbitmq-server":
+                nodes = servers.start_rabbitmq(processes)
+            case "nats-server":
+                nodes = servers.start_nats(processes)
+            case "redis-server":
+                nodes = servers.start_redis(processes, syncs="everysec")
+                environment["SERVER_URL"] = f"redis://{HOST}:{nodes[0].port}"
+            case "postgres":
+                nodes, environment["SERVER_URL"] = servers.start_postgres(processes)
+            case _:
+                nodes, environment = start_with_tokens(processes, python.with_name("quorate"))
+        yield Cluster(nodes, processes.directory, python, f"comparison.{system}_queue", environment)
+
+
+def start_with_tokens(
+    processes: Processes, program: Path
+) -> tuple[list[servers.Node], dict[str, str]]:
+    """Start Quorate. Also returns the variables with the client's two tokens."""
+    admin, limited = new_token(), new_token()
+    entries = (
+        token_of("admin", digest_of(admin), ["admin"], []),
+        token_of("limited", digest_of(limited), ["submit", "work"], ["default"]),
+    )
+    file = processes.directory / "tokens.toml"
+    file.write_text("\n\n".join(map(described, entries)))
+    nodes = servers.start_quorate(processes, [program], {"QUORATE_TOKENS_FILE": file}, admin)
+    return nodes, {"QUORATE_TOKEN": admin, "LIMITED_TOKEN": limited}
 
 
 def run_client(
     cluster: Cluster, names: list[str], options: argparse.Namespace
-) -> dict[str, Figures]:
-    """Run the workloads *names* in a new process, and return their results."""
+) -> Iterator[tuple[str, str, Figures]]:
+    """Run workloads in a new process. Yields the system's title, a workload and its figures."""
     plan = {
         "module": cluster.module,
         "nodes": cluster.nodes,
@@ -142,19 +217,23 @@ def run_client(
     with subprocess.Popen(
         [cluster.python, "-m", "comparison.workloads", json.dumps(plan)],
         cwd=cluster.directory,
-        env={**os.environ, "PYTHONPATH": str(BENCHMARKS)},
+        env={**os.environ, **cluster.environment, "PYTHONPATH": str(BENCHMARKS)},
         stdout=subprocess.PIPE,
         # Without its own process group, the client would get both Ctrl-C and the SIGTERM below.
         process_group=0,
     ) as client:
+        watchdog = threading.Timer(TURN_SECONDS_MAX, client.terminate)
+        if "memory" not in names:
+            watchdog.start()
         try:
-            output, _ = client.communicate()
+            yield from map(json.loads, client.stdout)
+            client.wait()
         finally:
+            watchdog.cancel()
             client.terminate()  # The client then stops its workers.
             client.wait()
     if client.returncode != 0:
         raise RuntimeError(f"the client {cluster.module} exited with status {client.returncode}")
-    return json.loads(output)
 
 
 if __name__ == "__main__":

@@ -59,6 +59,7 @@ def main() -> None:
 async def measure(nodes: list[Node], tasks: int) -> list[Sample]:
     """Sample the workers' throughput before, during and after the snapshots."""
     queue = Queue([node.port for node in nodes])
+    await queue.open()
     say(f"submitting {tasks:,} tasks")
     await fill(queue, tasks)
     await queue.close()

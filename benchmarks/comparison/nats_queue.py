@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeVar
 
 import nats
 from comparison import task_log
 from comparison.processes import HOST
+from comparison.queues import BaseQueue
 from nats.js import api
 
 NAME = "tasks"  # The stream, its subject and its consumer all have this name.
@@ -33,33 +34,26 @@ CONSUMER = api.ConsumerConfig(
 T = TypeVar("T")
 
 
-class Queue:
-    """Implements `workloads.Queue`."""
-
-    def __init__(self, ports: Sequence[int]) -> None:
-        self._ports = list(ports)
-
-    async def open(self) -> None:
-        async with await nats.connect(f"nats://{HOST}:{self._ports[0]}") as connection:
+class Queue(BaseQueue):
+    async def open(self) -> str:
+        async with await nats.connect(f"nats://{HOST}:{self.ports[0]}") as connection:
             streams = connection.jetstream(timeout=0.5)
             await _after_election(lambda: streams.add_stream(STREAM))
             await _after_election(lambda: streams.add_consumer(NAME, CONSUMER))
             stream = await _after_election(lambda: streams.stream_info(NAME))
-        self._ports.sort(key=lambda port: str(port) != stream.cluster.leader)
-        self._connection = await nats.connect(f"nats://{HOST}:{self._ports[0]}")
+        self.ports.sort(key=lambda port: str(port) != stream.cluster.leader)
+        self._connection = await nats.connect(f"nats://{HOST}:{self.ports[0]}")
         self._streams = self._connection.jetstream(timeout=30)
+        version = self._connection.connected_server_version
+        return f"NATS {version.major}.{version.minor}, JetStream"
 
     async def close(self) -> None:
+        await self.purge()
         await self._connection.close()
 
     async def submit(self, number: int) -> None:
-        await self._streams.publish(NAME, task_log.message(number))
-
-    async def submit_batch(self, numbers: range) -> None:
-        await asyncio.gather(*map(self.submit, numbers))
-
-    submit_alone = submit
-    fill = submit_batch
+        message = task_log.message(number, self.data)
+        await self._streams.publish(NAME, message, headers=self.headers(number))
 
     async def purge(self) -> None:
         await self._streams.purge_stream(NAME)
@@ -67,7 +61,7 @@ class Queue:
     def worker_command(self, number: int, workload: str) -> list[object]:
         # A large fetch waits for its batch to fill, which would delay a single task.
         fetch = 1 if workload == "start" else FETCH
-        return [sys.executable, "-m", __name__, self._ports[number], fetch]
+        return [sys.executable, "-m", __name__, self.ports[number], fetch]
 
 
 async def work(port: int, fetch: int) -> None:

@@ -7,37 +7,36 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Sequence
 from typing import Any
 
 import aio_pika
 import pika
 from comparison import task_log
 from comparison.processes import HOST
+from comparison.queues import BaseQueue
 
 NAME = "tasks"
 PREFETCH = 100
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
+PERSISTENT = 2  # The delivery mode.
 
 
-class Queue:
-    """Implements `workloads.Queue`. The first node declares the queue, and so becomes its leader.
+class Queue(BaseQueue):
+    """The first node declares the queue, and so becomes its leader.
 
     Both client libraries are used: pika is faster, but its blocking client waits for only one
     publisher confirm at a time, so concurrent submissions use aio-pika.
     """
 
-    def __init__(self, ports: Sequence[int]) -> None:
-        self._ports = ports
-
-    async def open(self) -> None:
-        self._blocking = _connect(self._ports[0])
+    async def open(self) -> str:
+        self._blocking = _connect(self.ports[0])
         self._unconfirmed = self._blocking.channel()
         self._confirmed = self._blocking.channel()
         self._confirmed.confirm_delivery()
         self._confirmed.queue_declare(NAME, durable=True, arguments={"x-queue-type": "quorum"})
-        self._connection = await aio_pika.connect(f"amqp://{HOST}:{self._ports[0]}/")
+        self._connection = await aio_pika.connect(f"amqp://{HOST}:{self.ports[0]}/")
         self._exchange = (await self._connection.channel(publisher_confirms=True)).default_exchange
+        version = self._connection.transport.connection.server_properties["version"]
+        return f"RabbitMQ {version}, quorum queue"
 
     async def close(self) -> None:
         # Delete the queue, because the next round reuses these nodes.
@@ -46,19 +45,17 @@ class Queue:
         await self._connection.close()
 
     async def submit(self, number: int) -> None:
-        message = aio_pika.Message(task_log.message(number), delivery_mode=2)
+        body = task_log.message(number, self.data)
+        message = aio_pika.Message(body, delivery_mode=PERSISTENT, headers=self.headers(number))
         await self._exchange.publish(message, NAME)
 
     async def submit_alone(self, number: int) -> None:
-        self._confirmed.basic_publish("", NAME, task_log.message(number), PERSISTENT)
-
-    async def submit_batch(self, numbers: range) -> None:
-        await asyncio.gather(*map(self.submit, numbers))
+        self._publish(self._confirmed, number)
 
     async def fill(self, numbers: range) -> None:
         expected = self._length() + len(numbers)
         for number in numbers:
-            self._unconfirmed.basic_publish("", NAME, task_log.message(number), PERSISTENT)
+            self._publish(self._unconfirmed, number)
         while self._length() < expected:
             await asyncio.sleep(0.002)
 
@@ -66,7 +63,11 @@ class Queue:
         self._confirmed.queue_purge(NAME)
 
     def worker_command(self, number: int, _workload: str) -> list[object]:
-        return [sys.executable, "-m", __name__, self._ports[number]]
+        return [sys.executable, "-m", __name__, self.ports[number]]
+
+    def _publish(self, channel: Any, number: int) -> None:
+        properties = pika.BasicProperties(delivery_mode=PERSISTENT, headers=self.headers(number))
+        channel.basic_publish("", NAME, task_log.message(number, self.data), properties)
 
     def _length(self) -> int:
         return self._unconfirmed.queue_declare(NAME, passive=True).method.message_count

@@ -10,25 +10,26 @@ from typing import Any, NamedTuple
 Rounds = dict[str, dict[str, list[dict[str, float]]]]
 Medians = dict[str, dict[str, dict[str, float]]]
 
+# What a system does for a task that it has acknowledged.
+PROMISES = ("copies", "syncs to disk", "stores results")
 SYSTEMS = {
-    "quorate": "Quorate",
-    "rabbitmq": "RabbitMQ",
-    "nats": "NATS",
-    "released": "released Quorate",
+    "quorate": ("3", "each write", "yes"),
+    "rabbitmq": ("3", "each write", "no"),
+    "nats": ("3", "every 2 minutes", "no"),
+    "celery": ("1", "every second", "yes"),
+    "dramatiq": ("1", "every second", "yes"),
+    "procrastinate": ("1", "each write", "no"),
 }
-# The column title and the number format for each result of a workload.
+# The title and the format of each workload in the README's table.
 COLUMNS = {
-    ("single", "value"): ("one at a time /s", ",.0f"),
-    ("callers", "value"): ("64 callers /s", ",.0f"),
-    ("batches", "value"): ("batches of 500 /s", ",.0f"),
-    ("drain", "value"): ("drain /s", ",.0f"),
-    ("drain_default", "value"): ("drain with default slots /s", ",.0f"),
-    ("start", "value"): ("start p50 ms", ".1f"),
-    ("callers", "cpu_ms"): ("CPU ms per task, 64 callers", ".2f"),
-    ("drain", "cpu_ms"): ("CPU ms per task, drain", ".2f"),
-    ("memory", "value"): ("bytes per waiting task", ",.0f"),
+    "real_single": ("1 KB: one caller", "{:,.0f}"),
+    "real_callers": ("1 KB: 64 callers", "{:,.0f}"),
+    "real_drain": ("1 KB: run by two workers", "{:,.0f}"),
+    "callers": ("100 B: 64 callers", "{:,.0f}"),
+    "drain": ("100 B: run by two workers", "{:,.0f}"),
+    "start": ("100 B: delay to start", "{:.1f} ms"),
 }
-PROCESSES = ("client", "node1", "node2", "node3", "workers")
+PROCESSES = ("client", "servers", "workers")
 
 
 class Target(NamedTuple):
@@ -54,8 +55,8 @@ TARGETS = (
     Target("drain_default", "rabbitmq", "≥", 3),
     Target("drain_default", "nats", "≥", 0.8),
     Target("start", "rabbitmq", "≤", 1),
-    Target("callers", "released", "≤", 0.5, "cpu_ms"),
-    Target("drain", "released", "≤", 0.5, "cpu_ms"),
+    Target("start", "released", "≤", 0.7, "cpu_ms_servers"),
+    *(Target(name, "released", "≥", 0.8) for name in ("single", "callers", "batches", "drain")),
     Target("memory", None, "≤", 500),
 )
 
@@ -72,10 +73,14 @@ def summarize(rounds: Rounds) -> dict[str, Any]:
     return {"medians": medians, "targets": list(_check_targets(medians)), "rounds": rounds}
 
 
-def markdown(summary: dict[str, Any]) -> str:
-    """Three tables: the results, the targets, and the processor time of each process."""
+def markdown(summary: dict[str, Any], titles: dict[str, str]) -> str:
+    """Three tables: that of the README, the targets, and all figures with their ranges."""
     medians: Medians = summary["medians"]
-    results = [[SYSTEMS[system], *_cells(workloads)] for system, workloads in medians.items()]
+    results = [
+        [titles[system], *promises, *_cells(medians[system])]
+        for system, promises in SYSTEMS.items()
+        if system in medians
+    ]
     targets = [
         [
             target["name"],
@@ -85,31 +90,30 @@ def markdown(summary: dict[str, Any]) -> str:
         ]
         for target in summary["targets"]
     ]
-    keys = ["cpu_ms", *(f"cpu_ms_{process}" for process in PROCESSES)]
-    times = [
-        [f"{SYSTEMS[system]}, {workload}", *(f"{figures[key]:.3f}" for key in keys)]
-        for system, workloads in medians.items()
-        for workload, figures in workloads.items()
-        if "cpu_ms" in figures
+    details = [
+        [titles[system], workload, *_details(runs, medians[system][workload])]
+        for system, workloads in summary["rounds"].items()
+        for workload, runs in workloads.items()
     ]
+    times = [f"CPU ms a task: {process}" for process in PROCESSES]
     tables = (
-        (["", *(title for title, _ in COLUMNS.values())], results),
+        (["", *PROMISES, *(title for title, _ in COLUMNS.values())], results),
         (["Quorate", "measured", "target", "met"], targets),
-        (["CPU ms per task", "total", *PROCESSES], times),
+        (["", "workload", "rounds", "median", "lowest", "highest", *times], details),
     )
-    return "\n\n".join(_table(titles, rows) for titles, rows in tables if rows)
+    return "\n\n".join(_table(head, rows) for head, rows in tables if rows)
 
 
 def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
     for workload, other, sign, bar, figure in TARGETS:
-        name, _ = COLUMNS[workload, figure]
+        name = workload if figure == "value" else f"{workload}, {figure}"
         try:
             value = medians["quorate"][workload][figure]
             if other is not None:
                 # RabbitMQ and NATS have no setting for worker slots, so Quorate's result for the
                 # workload `drain_default` is compared with their result for `drain`.
                 value /= medians[other][workload.removesuffix("_default")][figure]
-                name += f", ratio to {SYSTEMS[other]}"
+                name += f", ratio to {other}"
         except KeyError:
             continue
         is_met = value >= bar if sign == "≥" else value <= bar
@@ -117,8 +121,16 @@ def _check_targets(medians: Medians) -> Iterator[dict[str, Any]]:
 
 
 def _cells(workloads: dict[str, dict[str, float]]) -> Iterator[str]:
-    for (workload, figure), (_, form) in COLUMNS.items():
-        yield format(workloads[workload][figure], form) if workload in workloads else "-"
+    for workload, (_, form) in COLUMNS.items():
+        yield form.format(workloads[workload]["value"]) if workload in workloads else "-"
+
+
+def _details(runs: list[dict[str, float]], medians: dict[str, float]) -> Iterator[str]:
+    yield str(len(runs))
+    for pick in (median, min, max):
+        yield f"{pick(run['value'] for run in runs):,.1f}"
+    for process in PROCESSES:
+        yield f"{medians[f'cpu_ms_{process}']:.3f}" if "cpu_ms" in medians else "-"
 
 
 def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

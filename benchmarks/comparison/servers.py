@@ -1,4 +1,4 @@
-"""Starts three nodes of Quorate, RabbitMQ or NATS, or one Redis, on free loopback ports.
+"""Starts three nodes of Quorate, RabbitMQ or NATS, or one Redis or PostgreSQL, on loopback.
 
 The nodes use neither the settings nor the data of a service that is installed on the host.
 """
@@ -10,15 +10,18 @@ import os
 import secrets
 import shutil
 import socket
+import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from comparison.processes import HOST, Processes
 
+from benchmarks.postgres import postgres
 from quorate.node.local.ports import NodePorts, reserve_places
 
 NODES = 3
@@ -40,14 +43,17 @@ class Node(NamedTuple):
 
 def find_program(name: str) -> str | None:
     """The path of a server's program, or None if it is not installed."""
-    directories = [RABBITMQ_DIRECTORY, *os.get_exec_path(), "/usr/sbin"]
-    return shutil.which(name, path=os.pathsep.join(directories))
+    found = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    if found is not None and Path(found).parent.samefile("/usr/sbin"):
+        return shutil.which(name, path=RABBITMQ_DIRECTORY) or found
+    return found
 
 
 def start_quorate(
     processes: Processes,
     program: Sequence[object],
     environment: Mapping[str, object] | None = None,
+    token: str | None = None,
 ) -> list[Node]:
     """Start the nodes and return them, leader first. *program* is the `quorate` command to run."""
     places = _reserve(processes, NODES)
@@ -58,14 +64,17 @@ def start_quorate(
         nodes[name] = Node(processes.start(name, [*program, "node", *options], environment), port)
     for name, node in nodes.items():
         processes.wait_for(name, partial(get, node.port, "/readyz"))
-    leader = processes.wait_for("a leader", lambda: get(nodes["node1"].port, "/cluster")["leader"])
+    port = nodes["node1"].port
+    leader = processes.wait_for("a leader", lambda: get(port, "/cluster", token)["leader"])
     return [nodes.pop(leader), *nodes.values()]
 
 
-def get(port: int, path: str) -> Any:
+def get(port: int, path: str, token: str | None = None) -> Any:
     """The JSON that a node of Quorate returns for *path*, or None if the status is not 200."""
     with closing(HTTPConnection(HOST, port, timeout=60)) as connection:
-        connection.request("GET", path)
+        connection.request(
+            "GET", path, headers={"Authorization": f"Bearer {token}"} if token else {}
+        )
         response = connection.getresponse()
         return json.load(response) if response.status == HTTPStatus.OK else None
 
@@ -86,15 +95,26 @@ def start_nats(processes: Processes) -> list[Node]:
     return nodes
 
 
-def start_redis(processes: Processes, *, syncs: bool) -> list[Node]:
-    """Start one server, which either syncs each write or uses no disk."""
+def start_redis(processes: Processes, *, syncs: str | None) -> list[Node]:
+    """Start one server, whose `appendfsync` is *syncs*. With None, it uses no disk."""
     ((port, _),) = _reserve(processes, 1).values()
     command = [find_program("redis-server"), "--bind", HOST, "--port", port, "--save", ""]
     if syncs:
-        command += ["--appendonly", "yes", "--appendfsync", "always"]
+        command += ["--appendonly", "yes", "--appendfsync", syncs]
     node = Node(processes.start("redis", command), port)
     processes.wait_for("Redis", partial(_connect, port))
     return [node]
+
+
+def start_postgres(processes: Processes) -> tuple[list[Node], str]:
+    """Start one server with its default settings. Also returns its URL."""
+    import psycopg  # noqa: PLC0415 - Only Procrastinate needs it.
+
+    ((port, _),) = _reserve(processes, 1).values()
+    url = processes.enter_context(postgres(port)).replace("+psycopg", "")
+    with psycopg.connect(url) as connection:
+        (pid_file,) = connection.execute("SELECT pg_read_file('postmaster.pid')").fetchone()
+    return [Node(int(pid_file.split()[0]), port)], url
 
 
 def start_rabbitmq(processes: Processes) -> list[Node]:
@@ -116,7 +136,12 @@ def start_rabbitmq(processes: Processes) -> list[Node]:
         nodes.append(Node(pid, port))
     for node in nodes:
         processes.wait_for("RabbitMQ", partial(_connect, node.port))
-    _check_rabbitmq(processes, list(places))
+    # A queue is replicated only to the nodes that are members when it is declared.
+    subprocess.run(
+        [find_program("rabbitmqctl"), "--quiet", "await_online_nodes", str(NODES), "--timeout=30"],
+        env=os.environ | {name: str(value) for name, value in environment.items()},
+        check=True,
+    )
     return nodes
 
 
@@ -145,16 +170,8 @@ def _configure_rabbitmq(processes: Processes, names: list[str]) -> dict[str, obj
         "RABBITMQ_CONF_ENV_FILE": home / "absent",
         "RABBITMQ_ENABLED_PLUGINS_FILE": home / "plugins",
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": ERLANG_FLAGS,
+        "RABBITMQ_CTL_ERL_ARGS": ERLANG_FLAGS,
     }
-
-
-def _check_rabbitmq(processes: Processes, names: list[str]) -> None:
-    """Wait until the first node knows all members, so that its queue will be replicated."""
-    members = processes.directory / f"{names[0]}@localhost" / "nodes_running_at_shutdown"
-    processes.wait_for(
-        "the nodes of RabbitMQ to form one cluster",
-        lambda: all(name in members.read_text() for name in names),
-    )
 
 
 def _reserve(processes: Processes, count: int) -> dict[str, NodePorts]:

@@ -1,16 +1,17 @@
 """The workloads that all systems are compared on, and the client program that runs them.
 
-The program takes the arguments of `run` as JSON, and prints the results as JSON. Its import path
-includes `benchmarks` but not the repository root, so that it can also run with another installed
-version of Quorate.
+The program takes the arguments of `run` as JSON, and prints each result as a line of JSON. Its
+import path includes `benchmarks` but not the repository root, so that it can also run with another
+installed version of Quorate.
 """
 
 from __future__ import annotations
 
 import asyncio
 import importlib
+import itertools
 import json
-import signal
+import math
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -18,7 +19,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import Protocol
 
 from comparison import task_log
 from comparison.processes import (
@@ -28,42 +28,26 @@ from comparison.processes import (
     cpu_seconds,
     resident_bytes,
 )
+from comparison.queues import CALLERS, BaseQueue
 
-WORKLOADS = ("single", "callers", "batches", "start", "drain", "drain_default", "memory")
+REALISTIC = "real_"  # With this prefix, a workload has realistic tasks instead of small ones.
+WORKLOADS = (
+    *("start", "single", "callers", "batches", "drain", "drain_default"),
+    *("real_single", "real_callers", "real_drain", "memory"),
+)
 WORKERS = 2
-CALLERS = 64
 BATCH = 500
-SUBMIT_SECONDS = 1.5
-DRAIN_TASKS = 20_000
-DRAIN_SECONDS_MAX = 4.0
-START_TASKS = 150
+WARM_UP_TASKS = 20  # The first requests are slow, because they load code.
+SUBMIT_SECONDS = 1.0
+DRAIN_TASKS_MAX = 20_000
+FILL_SECONDS_MAX = 1.5
+DRAIN_SECONDS_MAX = 1.5
+START_TASKS = 100
 START_INTERVAL_SECONDS = 0.02
-SETTLE_SECONDS = 0.3
+SETTLE_SECONDS = 0.1
+SECOND_WORKER_SECONDS = 0.5  # How long it may still be starting when the first one runs a task.
 
 Figures = dict[str, float]  # A workload's results. The main one is under the key `value`.
-
-
-class Queue(Protocol):
-    """A client of one system. Its methods return when the cluster has acknowledged the request."""
-
-    async def open(self) -> None:
-        """Create the queue, and connect to its leader."""
-
-    async def close(self) -> None: ...
-
-    async def submit(self, number: int) -> None: ...
-
-    async def submit_alone(self, number: int) -> None:
-        """Like `submit`, but used when there is only one caller, so it may block the event loop."""
-
-    async def submit_batch(self, numbers: range) -> None: ...
-
-    async def fill(self, numbers: range) -> None:
-        """Add tasks by the fastest method that the system has. This is not timed."""
-
-    async def purge(self) -> None: ...
-
-    def worker_command(self, number: int, workload: str) -> list[object]: ...
 
 
 class Meter:
@@ -87,52 +71,63 @@ class Meter:
     def _cpu_seconds(self) -> dict[str, float]:
         return {
             "client": time.process_time(),
-            **{f"node{at}": cpu_seconds(pid) for at, pid in enumerate(self._nodes, start=1)},
+            "servers": sum(map(cpu_seconds, self._nodes)),
             "workers": sum(map(cpu_seconds, self._workers)),
         }
 
 
 @dataclass
 class Workloads:
-    """Has one method for each name in `WORKLOADS`. Each method expects an empty queue."""
+    """Has one method for each workload. Each method expects an empty queue."""
 
-    queue: Queue
+    queue: BaseQueue
     nodes: list[int]  # Process ids.
     waiting: int  # How many tasks the `memory` workload submits.
     scale: float  # Multiplies the duration and task count of every workload except `memory`.
 
     async def single(self) -> Figures:
-        return await self._submit(self.queue.submit_alone)
+        async def call(numbers: Iterator[int]) -> None:
+            for number in numbers:
+                await self.queue.submit_alone(number)
+
+        return await self._submit(call)
 
     async def callers(self) -> Figures:
-        return await self._submit(self.queue.submit, callers=CALLERS)
+        # Threads and pools open their connections on first use.
+        await asyncio.gather(*(self.queue.call(iter([-number])) for number in range(CALLERS)))
+        return await self._submit(self.queue.call, callers=CALLERS)
 
     async def batches(self) -> Figures:
-        return await self._submit(
-            lambda first: self.queue.submit_batch(range(first, first + BATCH)), size=BATCH
-        )
+        async def call(firsts: Iterator[int]) -> None:
+            for first in firsts:
+                await self.queue.submit_batch(range(first, first + BATCH))
+
+        return await self._submit(call, size=BATCH)
 
     async def start(self) -> Figures:
         submitted: dict[int, float] = {}
 
         async def submit(number: int) -> None:
             submitted[number] = time.monotonic()
-            await self.queue.submit(number)
+            await self.queue.submit_and_wait(number)
 
         await self.queue.submit(-1)
-        with workers(self.queue, "start"):
-            await asyncio.sleep(2 * SETTLE_SECONDS)  # The second worker may still be starting.
+        with workers(self.queue, "start") as pids:
+            await asyncio.sleep(SECOND_WORKER_SECONDS)
+            await asyncio.gather(*map(self.queue.submit_and_wait, range(-WARM_UP_TASKS, -1)))
+            await _until_started(WARM_UP_TASKS, seconds_max=WAIT_SECONDS)
+            meter = Meter(self.nodes, pids)
             async with asyncio.TaskGroup() as group:
                 for number in range(round(START_TASKS * self.scale)):
                     group.create_task(submit(number))
                     await asyncio.sleep(START_INTERVAL_SECONDS)
-            await _until_started(len(submitted) + 1, seconds_max=WAIT_SECONDS)
+            await _until_started(len(submitted) + WARM_UP_TASKS, seconds_max=WAIT_SECONDS)
+            figures = meter.read(len(submitted))
         started = task_log.start_times()
-        return {"value": median(started[number] - at for number, at in submitted.items()) * 1e3}
+        return figures | {"value": median(started[n] - at for n, at in submitted.items()) * 1e3}
 
     async def drain(self, workload: str = "drain") -> Figures:
-        tasks = round(DRAIN_TASKS * self.scale)
-        await fill(self.queue, tasks)
+        tasks = await fill(self.queue, round(DRAIN_TASKS_MAX * self.scale), FILL_SECONDS_MAX)
         with workers(self.queue, workload) as pids:
             before = task_log.count()
             meter = Meter(self.nodes, pids)
@@ -152,35 +147,41 @@ class Workloads:
         return {"value": max(resident_bytes(pid) - before[pid] for pid in before) / self.waiting}
 
     async def _submit(
-        self, submit: Callable[[int], Awaitable[None]], *, callers: int = 1, size: int = 1
+        self, call: Callable[[Iterator[int]], Awaitable[None]], *, callers: int = 1, size: int = 1
     ) -> Figures:
-        tasks = 0
+        counter = itertools.count(step=size)
         meter = Meter(self.nodes, [])
-        end = meter.started + SUBMIT_SECONDS * self.scale
 
-        async def call() -> None:
-            nonlocal tasks
-            while not tasks or time.monotonic() < end:
-                tasks += size
-                await submit(tasks)
+        def numbers() -> Iterator[int]:
+            yield next(counter)
+            while time.monotonic() < meter.started + SUBMIT_SECONDS * self.scale:
+                yield next(counter)
 
-        await asyncio.gather(*(call() for _ in range(callers)))
-        return meter.read(tasks)
+        await asyncio.gather(*(call(numbers()) for _ in range(callers)))
+        return meter.read(next(counter))
 
 
-async def fill(queue: Queue, tasks: int) -> None:
+async def fill(queue: BaseQueue, tasks: int, seconds_max: float = math.inf) -> int:
+    """Add *tasks* tasks, or fewer if the time is over, and return their number."""
+    deadline = time.monotonic() + seconds_max
     for first in range(0, tasks, BATCH):
+        if time.monotonic() > deadline:
+            return first
         await queue.fill(range(first, min(first + BATCH, tasks)))
+    return tasks
 
 
 @contextmanager
-def workers(queue: Queue, workload: str) -> Iterator[list[int]]:
+def workers(queue: BaseQueue, workload: str) -> Iterator[list[int]]:
     """Start the workers, wait until a task has started, and yield the workers' process ids."""
     task_log.clear()
     with Processes(Path.cwd()) as processes:
         pids = [
             processes.start(
-                f"worker{number}", queue.worker_command(number, workload), stop_with=signal.SIGTERM
+                f"worker{number}",
+                queue.worker_command(number, workload),
+                queue.worker_environment,
+                stop_with=queue.stops_workers_with,
             )
             for number in range(WORKERS)
         ]
@@ -196,22 +197,23 @@ async def _until_started(tasks: int, *, seconds_max: float) -> None:
 
 async def run(
     *, module: str, nodes: list[tuple[int, int]], names: list[str], waiting: int, scale: float
-) -> dict[str, Figures]:
+) -> None:
     """Run the workloads *names* with the class `Queue` of *module*."""
-    queue: Queue = importlib.import_module(module).Queue([port for _, port in nodes])
-    await queue.open()
-    workloads = Workloads(queue, [pid for pid, _ in nodes], waiting, scale)
-    results = {}
-    for number in range(20):  # The first requests are slow, because they load code.
-        await queue.submit(number)
-    for name in names:
-        await queue.purge()
-        await asyncio.sleep(SETTLE_SECONDS)
-        results[name] = await getattr(workloads, name)()
-    await queue.close()
-    return results
+    pids, ports = map(list, zip(*nodes, strict=True))
+    for is_realistic, group in itertools.groupby(names, lambda name: name.startswith(REALISTIC)):
+        queue: BaseQueue = importlib.import_module(module).Queue(ports, is_realistic=is_realistic)
+        title = await queue.open()
+        workloads = Workloads(queue, pids, waiting, scale)
+        for number in range(WARM_UP_TASKS):
+            await queue.submit(number)
+        for name in group:
+            await queue.purge()
+            await asyncio.sleep(SETTLE_SECONDS)
+            figures = await getattr(workloads, name.removeprefix(REALISTIC))()
+            print(json.dumps([title, name, figures]), flush=True)
+        await queue.close()
 
 
 if __name__ == "__main__":
     clean_up_on_sigterm()
-    print(json.dumps(asyncio.run(run(**json.loads(sys.argv[1])))))
+    asyncio.run(run(**json.loads(sys.argv[1])))

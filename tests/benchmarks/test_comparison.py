@@ -34,13 +34,16 @@ def test_targets_compare_the_medians_of_the_systems_that_were_measured() -> None
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
-def test_every_column_of_quorate_is_measured() -> None:
-    done = run("peers.py", "--quick", "--systems", "quorate")
+def test_every_column_of_quorate_is_measured_although_another_system_fails(tmp_path: Path) -> None:
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/quorate").touch()
 
-    assert done.stdout, done.stderr
+    done = run("peers.py", "--quick", "--systems", "quorate", "--released", str(tmp_path))
+
+    assert done.stderr.endswith("failed: released\n"), done.stderr
     name, *cells = done.stdout.splitlines()[2].strip("| ").split(" | ")
-    assert name == "Quorate"
-    assert len(cells) == len(report.COLUMNS)
+    assert name.startswith("Quorate")
+    assert len(cells) == len(report.PROMISES) + len(report.COLUMNS)
     assert "-" not in cells
 
 
