@@ -58,7 +58,9 @@ class Listener:
     async def _read(self, binding: Binding, messages: Subscription) -> None:
         while True:
             try:
-                envelope = Envelope.unpacked((await anext(messages)).data)
+                if (packed := (await anext(messages)).data) is None:
+                    continue  # A publisher has tried its rights.
+                envelope = Envelope.unpacked(packed)
             except QuorateError as error:
                 self._rarely.warn(f"cannot listen to {binding.exchange}", error)
                 await asyncio.sleep(AGAIN_SECONDS)

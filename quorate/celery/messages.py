@@ -21,6 +21,7 @@ CANCELLED = "celery.cancelled"  # The type of the notification about a cancelled
 OTHER = "celery.message"  # The type of messages whose headers name no task.
 # A property with a UUIDv7. It tells a repeated request from a second message with the same id.
 SENT = "quorate_id"
+RUNS_AS = "quorate_task"  # A property of a delivered message: the id of its task in Quorate.
 OPTIONS = ("key", "key_on_failure", "tenant", "limits", "meta", "retention")
 PRIORITY_MAX = 9
 

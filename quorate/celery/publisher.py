@@ -8,11 +8,13 @@ from contextlib import suppress
 from functools import partial
 from uuid import UUID, uuid5
 
+from celery._state import get_current_worker_task
+
 from quorate.celery.bindings import bindings_of
 from quorate.celery.groups import send_soon
 from quorate.celery.link import Link
-from quorate.celery.messages import SENT, Envelope, Object, own_id, submission_of
-from quorate.celery.revocations import Revocations
+from quorate.celery.messages import RUNS_AS, SENT, Envelope, Object, own_id, submission_of
+from quorate.celery.revocations import Revocations, revoked_by
 from quorate.cluster.errors import OutcomeUnknown, QuorateError
 from quorate.gateway.client.errors import RequestRefused
 from quorate.gateway.schema.preferences import MINIMAL
@@ -39,8 +41,7 @@ class Publisher:
         if not envelope.exchange:
             self._submit(envelope, envelope.routing_key, envelope.properties[SENT])
         elif envelope.exchange.endswith(CONTROL):
-            link.run(Revocations(link).keep, envelope)
-            link.run(self._broadcast, envelope)
+            link.run(self._control, envelope)
         elif envelope.headers.keys() == {"hostname"}:
             link.run(self._start_event, envelope)
         else:
@@ -61,6 +62,9 @@ class Publisher:
 
     def _submit(self, envelope: Envelope, queue: str, spare_id: str) -> None:
         task = submission_of(envelope, queue, self._link.address)
+        running = get_current_worker_task()
+        if running is not None and (origin := (running.request.properties or {}).get(RUNS_AS)):
+            task["origin"] = origin
         send = partial(self._store, task, envelope.headers, spare_id)
         if "key" in task:  # Concurrent requests may change their order when a node fails.
             self._link.run(send)
@@ -80,6 +84,15 @@ class Publisher:
         if "id" in headers:
             task = task | {"meta": {**task.get("meta", {}), "celery_id": str(headers["id"])}}
         await call("submit", task | {"id": spare_id}, extras=extras)
+
+    async def _control(self, envelope: Envelope) -> None:
+        link = self._link
+        if task_ids := revoked_by(envelope):
+            # A refused call must revoke nothing, so an empty message tries the token's rights.
+            # The real one comes last, because a worker that misses it must find the ids.
+            await link.client.publish(link.address.topic(envelope.exchange, envelope.routing_key))
+            await Revocations(link).keep(task_ids)
+        await self._broadcast(envelope)
 
     async def _broadcast(self, envelope: Envelope) -> None:
         topic = self._link.address.topic(envelope.exchange, envelope.routing_key)

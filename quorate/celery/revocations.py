@@ -22,6 +22,15 @@ KEPT = timedelta(days=30)
 EMPTY_SECONDS = 1.0
 
 
+def revoked_by(control: Envelope) -> list[str]:
+    """The ids of the tasks that a message tells all workers to revoke."""
+    if control.content_type == "application/json" and not control.routing_key:
+        match json.loads(control.body):
+            case {"method": "revoke", "arguments": {"task_id": ids}, "destination": None} if ids:
+                return list(map(str, ids if isinstance(ids, list) else [ids]))
+    return []
+
+
 class Revocations:
     """The ids of revoked tasks, each with the time of its revocation."""
 
@@ -31,14 +40,8 @@ class Revocations:
         self._counted_at = float("-inf")
         self._count = 0
 
-    async def keep(self, control: Envelope) -> None:
-        """If the message tells all workers to revoke tasks, store their ids."""
-        if control.content_type != "application/json" or control.routing_key:
-            return
-        match json.loads(control.body):
-            case {"method": "revoke", "arguments": {"task_id": ids}, "destination": None} if ids:
-                listed = ids if isinstance(ids, list) else [ids]
-                await asyncio.gather(*[self._keep(str(each)) for each in listed])
+    async def keep(self, task_ids: Sequence[str]) -> None:
+        await asyncio.gather(*map(self._keep, task_ids))
 
     async def find(self, envelopes: Sequence[Envelope]) -> list[bool]:
         """Whether each message is revoked. As in Celery, an id can be used again after a while."""

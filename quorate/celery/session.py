@@ -17,7 +17,7 @@ from kombu.exceptions import OperationalError
 from quorate.celery.deliveries import RETURNED, REVOKED, STARTED, Delivery, Obstacle
 from quorate.celery.inbox import Inbox
 from quorate.celery.link import OUTAGES, Link
-from quorate.celery.messages import CANCELLED, envelope_of
+from quorate.celery.messages import CANCELLED, RUNS_AS, envelope_of
 from quorate.celery.revocations import Revocations
 from quorate.gateway.client.errors import RequestRefused, TaskUnknown
 from quorate.node.worker.description import Description
@@ -191,6 +191,7 @@ class ConsumerSession(SessionDriver):
             if task.get("data_bytes"):
                 task["data"] = await self._client.data(task["id"])
             delivery.envelope = envelope_of(task, delivery.queue)
+            delivery.envelope.properties[RUNS_AS] = task["id"]
         except (*OUTAGES, RequestRefused) as error:
             delivery.end(Failed(str(error), started=False))
         except (ValueError, TypeError, KeyError) as error:

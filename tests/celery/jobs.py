@@ -84,6 +84,11 @@ def retry_once(self):
     return "second"
 
 
+@app.task(autoretry_for=[ValueError], max_retries=2, default_retry_delay=0)
+def fail_three_times():
+    raise ValueError
+
+
 @app.task(bind=True, acks_late=True)
 def requeue_once(self):
     if not self.request.delivery_info["redelivered"]:

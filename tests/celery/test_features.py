@@ -78,6 +78,20 @@ def test_a_retry_is_another_task_that_the_id_finds(site):
     assert [each["meta"] for each in site.tasks(text=result.id)] == [{"celery_id": result.id}, {}]
 
 
+def test_each_attempt_is_the_origin_of_the_next(site):
+    first = site.job("fail_three_times").delay()
+
+    (last,) = until(lambda: site.tasks(type="jobs.fail_three_times", status="failed"))
+    assert [each["id"] for each in site.tasks(origin=first.id)] == [last["origin"]]
+
+
+def test_a_link_of_a_chain_is_the_origin_of_the_next(site):
+    result = (site.job("add", 1, 1) | site.job("add", 1)).delay()
+
+    assert result.get(WAIT) == 3
+    assert site.ended(result)["origin"] == result.parent.id
+
+
 def test_a_rejected_task_is_requeued(site):
     assert site.job("requeue_once").delay().get(WAIT) == "second"
 

@@ -162,5 +162,9 @@ def test_the_documented_roles_suffice_over_https(make_site, command_line, tmp_pa
         assert list(roles)[1] not in str([inspect.stats(), inspect.conf(), inspect.report()])
         with pytest.raises(OperationalError, match="role topics"):
             producer.app.control.shutdown()
+        spared = producer.job("add", 1, 1, countdown=2).delay()
+        with pytest.raises(OperationalError, match="role topics"):
+            spared.revoke()
+        assert spared.get(WAIT) == 2
         with pytest.raises(OperationalError, match="token"):
             stranger.job("add", 1, 1).delay()
