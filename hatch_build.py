@@ -41,7 +41,7 @@ STATE_MACHINE = (
     "records.task_filter", "records.task_index", "records.tasks", "records.type_options",
     "records.unique_tasks", "records.worker_groups", "records.workers",
     "records.figures", "records.statistics", "statistics.sampling", "tasks.counting",
-    "records.steps", "records.workflows",
+    "records.bundles", "records.worker_pools", "records.steps", "records.workflows",
     "scheduling.former_isolation", "scheduling.isolation", "scheduling.paused_queues",
     "scheduling.scheduler", "scheduling.workers",
     "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies",

@@ -34,7 +34,6 @@ from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.memory.freeing import free_gradually
 from quorate.cluster.state_machine.payloads import Stored
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.records.ready_tasks import RENEWED_FROM
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.records.tasks import EntryStamp
 from quorate.cluster.state_machine.scheduling import scheduler
@@ -184,7 +183,7 @@ class StateMachine:
         if state.now.wall_ms >= state.statistics.due_ms:
             sampling.advance(state)
         state.flow.now_ms = state.now.cluster_ms
-        state.ready.renews_empty = state.machine_version >= RENEWED_FROM
+        state.ready.version = state.machine_version
         state.events = []
         state.units_left = timers.UNITS_MAX
         replies = []

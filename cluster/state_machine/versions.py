@@ -48,6 +48,8 @@ Version 4:
 - Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
 - A node that has loaded a snapshot agrees with the others on a task that arrives just as the limit
   of its queue opens (`Ready.head_for`).
+- Many sub-queues with a common limit wait for it together (`records/bundles.py`). Under fair
+  scheduling, the least loaded worker of a pool chooses for all its groups (`scheduler._sources`).
 - With `CatchUp.ALL`, missed occurrences run one after the other (`Schedule.backlog`).
 - Limits, the settings of queues and schedules have owners (`records/owners.py`), and a limit can be
   set only if it is missing.

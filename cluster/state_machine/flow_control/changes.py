@@ -249,7 +249,7 @@ def _ask_again(state: State, key: LimitKey) -> None:
     """Update the limiters of all waiting tasks that use the limit *key*."""
     for sub_queue in state.flow.sub_queues.get(key, ()):
         _wait_anew(state, key[0], sub_queue)
-        state.groups.look_at(sub_queue)
+        state.groups.look_at(sub_queue.offered_in(), state.ready)
 
 
 def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
@@ -259,7 +259,9 @@ def _wait_anew(state: State, namespace: str, sub_queue: SubQueue) -> None:
     limits: Limits = ()
     if isinstance(sub_queue, LimitedSubQueue):
         lanes, limits = sub_queue.lanes.values(), sub_queue.limits
-        flow.attach(sub_queue, flow.shared_limiters(namespace, limits))
+        flow.attach_own(namespace, sub_queue)
+        if (bundle := sub_queue.bundle) is not None:
+            flow.attach(bundle, flow.shared_limiters(namespace, bundle.limits))
     for lane in lanes:
         flow.attach(lane, flow.tenant_limiters(namespace, lane.queue, lane.tenant, limits))
         lane.refresh()

@@ -112,6 +112,7 @@ def _all_waiters(state: State) -> Iterator[Waiter]:
         yield partition
         yield from partition.task_lists()
         yield from partition.every()
+        yield from partition.every_bundle()
 
 
 def _tenants(state: State) -> Iterator[str]:

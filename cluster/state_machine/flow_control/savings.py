@@ -20,9 +20,11 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from quorate.cluster.state_machine.records.limit_registry import Limiters
-from quorate.cluster.state_machine.records.limiters import Limiter
+from quorate.cluster.state_machine.records.limiters import Limiter, Waiter
 from quorate.cluster.state_machine.records.sub_queues import (
+    Bundle,
     Head,
+    Lane,
     LimitedSubQueue,
     QueuePartition,
     SubQueue,
@@ -55,7 +57,7 @@ def saving_against(state: State, task: Task, likely: Saving | None = None) -> Sa
         return likely
     for limiter, share in limiters:
         is_scarce = limiter.rate is not None or not limiter.has_room(share + limiter.largest)
-        lines = _first_lines(limiter) if is_scarce else []
+        lines = _first_lines(limiter, task) if is_scarce else []
         found = [(_saved_by_waiting(state, h, task, limiter, share), h) for h in lines]
         found += [(_saved_by_suspect(state, h, limiter, share), h) for h in state.ready.suspects]
         savings = [Saving(limiter, units, _first(head)) for units, head in found if units]
@@ -82,23 +84,41 @@ def _first(head: Head) -> Task:
     return task
 
 
-def _first_lines(limiter: Limiter) -> list[Head]:
-    """The task lists whose first task waits for *limiter* and may be a saver."""
+def _first_lines(limiter: Limiter, task: Task) -> list[Head]:
+    """The task lists whose first task waits for *limiter* and may save it against *task*."""
     found: list[Head] = []
-    limited: list[LimitedSubQueue] = []
-    for waiter in limiter.waiters:
-        if isinstance(waiter, LimitedSubQueue):
-            limited.append(waiter)
-        elif isinstance(waiter, QueuePartition):
-            for by_limits in waiter.limited.values():
-                limited.extend(by_limits.values())
+    for waiter, (units, _) in limiter.waiters.items():
+        if isinstance(waiter, QueuePartition):
+            for type_ in waiter.limited:
+                for sub_queue in waiter.limited_of(type_):
+                    found.extend(_lines_of(sub_queue, units, task))
         else:
-            assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
-            found.append(waiter)
-    for sub_queue in limited:
-        lane = sub_queue.heads.first
-        if lane is not None:
-            found.append(lane)
+            found.extend(_lines_of(waiter, units, task))
+    return found
+
+
+def _lines_of(waiter: Waiter, units: int, task: Task) -> list[Head]:
+    if isinstance(waiter, Bundle):
+        may_save = not waiter.partition.is_paused and _has_worker(waiter, with_slot=units == 1)
+        return _lines_ahead(waiter, task) if may_save else []
+    if isinstance(waiter, LimitedSubQueue):
+        lane = waiter.heads.first
+        return [] if lane is None else [lane]
+    assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
+    return [waiter]
+
+
+def _lines_ahead(bundle: Bundle, task: Task) -> list[Head]:
+    """The first lane of each member, up to the first member that is not ahead of *task*."""
+    # The order within a queue that is shared fairly says nothing about the order between queues.
+    is_sorted = bundle.queue is task.spec.queue_record or not bundle.queue.is_shared_fairly
+    found: list[Head] = []
+    for member in bundle.line:
+        lane = member.heads.first
+        assert lane is not None, "a member in line must have an open lane"
+        if is_sorted and not _is_ahead(_first(lane), task):
+            break
+        found.append(lane)
     return found
 
 
@@ -111,9 +131,9 @@ def _saved_by_waiting(state: State, head: Head, task: Task, limiter: Limiter, sh
     sub_queue = head.offered_in()
     has_slot = _has_worker(sub_queue, with_slot=True)
     # These counts are what the scheduler sees. A limiter that has room may not be reopened yet.
-    is_blocked = (
-        head.closed_limiters + sub_queue.closed_limiters + sub_queue.partition.closed_limiters > 0
-    )
+    assert isinstance(head, Lane), "a task with limits must wait in a lane"
+    closed = head.closed_limiters + head.sub_queue.closed_limiters + sub_queue.closed_limiters
+    is_blocked = closed + sub_queue.partition.closed_limiters > 0
     # If both can start, the scheduler's choice stands unless the saver needs more. This keeps the
     # saving from being lost when the two have different workers, and cannot form a cycle.
     if has_slot and not is_blocked and _demand(saver) <= _demand(task):
@@ -174,9 +194,8 @@ def _is_rate_needed(state: State, limiters: Limiters, taken: Limiter, share: int
 
 
 def _has_worker(sub_queue: SubQueue, *, with_slot: bool) -> bool:
-    for group in sub_queue.partition.groups:
-        is_serving = group.serves(sub_queue.type) and not group.node.is_suspended
-        if is_serving and (not with_slot or group.available.first is not None):
+    for pool in sub_queue.partition.pools.values():
+        if pool.takes(sub_queue.type) and (not with_slot or pool.least_loaded() is not None):
             return True
     return False
 

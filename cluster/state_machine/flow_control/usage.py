@@ -85,7 +85,7 @@ def _show(state: State, waiter: Waiter) -> None:
         # Ignore an empty partition. Snapshots omit empty partitions, so a node that has loaded a
         # snapshot would otherwise schedule differently.
         if waiter.count:
-            groups.look_again(each for each in waiter.groups if each.available.first is not None)
+            groups.look_at_all(waiter, state.ready)
         return
     assert isinstance(waiter, Head), "only partitions, lanes and sub-queues have limiters"
-    groups.look_at(waiter.offered_in())
+    groups.look_at(waiter.offered_in(), state.ready)

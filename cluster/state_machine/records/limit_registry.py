@@ -152,7 +152,14 @@ class FlowControl:
         """Register a sub-queue under each limit that its tasks use."""
         for name, _ in sub_queue.limits:
             self.sub_queues.setdefault((namespace, name), {})[sub_queue] = None
-        self.attach(sub_queue, self.shared_limiters(namespace, sub_queue.limits))
+        self.attach_own(namespace, sub_queue)
+
+    def attach_own(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
+        """Attach a sub-queue to its shared limiters, except those that its bundle waits for."""
+        limits, bundle = sub_queue.limits, sub_queue.bundle
+        if bundle is not None:
+            limits = tuple([each for each in limits if each not in bundle.limits])
+        self.attach(sub_queue, self.shared_limiters(namespace, limits))
 
     def dismiss(self, namespace: str, sub_queue: LimitedSubQueue) -> None:
         """Unregister a sub-queue that has become empty."""

@@ -41,13 +41,13 @@ def _suspects_key(task: Task) -> SuspectsKey:
 class Ready:
     """Holds each pending task in exactly one sub-queue, unless another task has locked its key."""
 
-    __slots__ = ("by_queue", "flow", "partitions", "renews_empty", "started", "suspects")
+    __slots__ = ("by_queue", "flow", "partitions", "started", "suspects", "version")
 
     def __init__(self, flow: FlowControl) -> None:
         self.flow = flow
         self.partitions: dict[PartitionKey, QueuePartition] = {}
         self.by_queue: dict[QueueKey, list[QueuePartition]] = {}
-        self.renews_empty = False  # Whether the current entry has version `RENEWED_FROM` or later.
+        self.version = 0  # The state machine version of the current entry; 0 in a loading state.
         self.started = 0  # How many task lists hold started work.
         # All sub-queues that hold suspects, across all queue partitions.
         self.suspects: dict[SubQueue, None] = {}
@@ -88,7 +88,7 @@ class Ready:
 
         These lists must never stay empty, so the caller must add a task to a new one.
         """
-        if partition.limiters and not partition.count and self.renews_empty:
+        if partition.limiters and not partition.count and self.version >= RENEWED_FROM:
             # Snapshots omit empty partitions, so this one must be as open as a new one would be.
             # It may still be closed by a limiter that is only reopened at the end of the entry.
             self.flow.attach(partition, partition.limiters)
@@ -173,11 +173,14 @@ class Ready:
             sub_queue = partition.limited[spec.type][spec.limits]
             del sub_queue.lanes[spec.tenant]
             if not sub_queue.lanes:
+                if sub_queue.bundle is not None:
+                    partition.bundles[spec.type].remove(sub_queue)
                 self.flow.dismiss(spec.namespace, sub_queue)
                 del partition.limited[spec.type][spec.limits]
                 partition.count -= 1
                 if not partition.limited[spec.type]:
                     del partition.limited[spec.type]
+                    partition.bundles.pop(spec.type, None)
         else:
             del partition.sub_queues[spec.type]
             partition.count -= 1

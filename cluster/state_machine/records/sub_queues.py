@@ -3,7 +3,8 @@
 A *sub-queue* contains the pending tasks of one namespace, queue, type and set of required tags, so
 a worker can run either all of these tasks or none. Tasks that have limits or a tenant are in
 sub-queues of their own, one for each type and set of limits. Such a `LimitedSubQueue` keeps a
-separate list of tasks, called a *lane*, for each tenant.
+separate list of tasks, called a *lane*, for each tenant. If a type has many such sub-queues, the
+scheduler sees them only through their `Bundle` (see `bundles.py`).
 
 A *queue partition* contains the sub-queues that differ only in their type and limits. It sorts them
 by the sort key of their first task. So a worker that accepts all types finds its next task in one
@@ -16,6 +17,7 @@ priority, so that they can go before new tasks without counting as older than th
 from __future__ import annotations
 
 from abc import abstractmethod
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
@@ -27,14 +29,17 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
 if TYPE_CHECKING:
+    from quorate.cluster.state_machine.records.bundles import Bundles
     from quorate.cluster.state_machine.records.queues import Queue
     from quorate.cluster.state_machine.records.worker_groups import WorkerGroup
+    from quorate.cluster.state_machine.records.worker_pools import Pool, PoolKey
 
 # Namespace, queue and required tags. For started work, the priority follows.
 PartitionKey = tuple[Any, ...]
 SuspectsKey = tuple[str, str | None, Limits, int]  # Type, tenant, limits and `Run.suspects_max`.
 
 by_order = attrgetter("order")
+_by_line_order = attrgetter("line_order")
 
 
 class Head(Waiter):
@@ -125,7 +130,7 @@ class Lane(Head):
         self.sub_queue = sub_queue
 
     def offered_in(self) -> SubQueue:
-        return self.sub_queue
+        return self.sub_queue.offered_in()
 
     def refresh(self) -> None:
         """Re-sort this lane within its sub-queue.
@@ -149,7 +154,7 @@ class LimitedSubQueue(SubQueue):
     It has one task list (`Lane`) for each tenant.
     """
 
-    __slots__ = ("heads", "lanes", "limits")
+    __slots__ = ("bundle", "heads", "lanes", "limits", "line_order")
 
     def __init__(self, partition: QueuePartition, type_: str, queue: Queue, limits: Limits) -> None:
         super().__init__(partition, type_, queue)
@@ -157,6 +162,42 @@ class LimitedSubQueue(SubQueue):
         self.lanes: dict[str | None, Lane] = {}  # By tenant.
         # The lanes whose tasks are not blocked by a per-tenant limit, in scheduling order.
         self.heads: Ordered[Lane] = Ordered(by_order)
+        self.bundle: Bundle | None = None
+        self.line_order: int | None = None  # Its key in `Bundle.line`, while it is there.
+
+    def offered_in(self) -> SubQueue:
+        return self if self.bundle is None else self.bundle
+
+    def best(self) -> SubQueue | None:
+        # A member does not know whether the common limits are open.
+        return super().best() if self.bundle is None else None
+
+    def refresh(self) -> None:
+        bundle = self.bundle
+        if bundle is None:
+            super().refresh()
+            return
+        lane = self.heads.first
+        if lane is None or lane.order != self.line_order:
+            self.withdraw()
+            if lane is not None:
+                self.line_order = self.order = lane.order
+                bundle.line.add(self)
+        elif self.sort_key is not None:
+            bundle.heads.remove(self)
+        self.sort_key = self.next_sort_key()
+        if self.sort_key is not None:
+            bundle.heads.add(self)
+        bundle.refresh()
+
+    def withdraw(self) -> None:
+        """Leave the sorted lists of the bundle or the partition, until the next `refresh`."""
+        bundle = self.bundle
+        if self.sort_key is not None:
+            (self.partition.heads if bundle is None else bundle.heads).remove(self)
+        if bundle is not None and self.line_order is not None:
+            bundle.line.remove(self)
+        self.sort_key = self.line_order = None
 
     def next_task(self) -> Task | None:
         lane = self.heads.first
@@ -171,6 +212,34 @@ class LimitedSubQueue(SubQueue):
         return sort_key if lane is None else lane.order
 
 
+class Bundle(SubQueue):
+    """Sub-queues that wait together for their common *limits*. An empty bundle is removed."""
+
+    __slots__ = ("demand", "heads", "limits", "line", "size")
+
+    def __init__(self, like: SubQueue, limits: Limits, demand: int) -> None:
+        super().__init__(like.partition, like.type, like.queue)
+        self.limits = limits
+        self.demand = demand  # How many units each task needs, of all its limits together.
+        self.size = 0  # The number of members.
+        # The members that have an open lane, in scheduling order.
+        self.line: Ordered[LimitedSubQueue] = Ordered(_by_line_order)
+        # Those of them that their own limits do not block.
+        self.heads: Ordered[SubQueue] = Ordered(by_order)
+
+    def next_task(self) -> Task | None:
+        member = self.heads.first
+        return None if member is None else member.next_task()
+
+    def next_sort_key(self) -> int | None:
+        first = self.heads.first
+        return None if first is None or self.closed_limiters or self.is_yielding else first.sort_key
+
+    def order_of(self, sort_key: int) -> int:
+        member = self.heads.first
+        return sort_key if member is None else member.order
+
+
 class QueuePartition(Waiter):
     """The sub-queues of one queue whose tasks require the same tags.
 
@@ -178,12 +247,14 @@ class QueuePartition(Waiter):
     """
 
     __slots__ = (
+        "bundles",
         "count",
         "groups",
         "heads",
         "is_paused",
         "key",
         "limited",
+        "pools",
         "started_priority",
         "sub_queues",
         "suspects",
@@ -196,6 +267,7 @@ class QueuePartition(Waiter):
         self.is_paused = is_paused  # Whether the queue is paused, so that no task is leased.
         self.sub_queues: dict[str, SubQueue] = {}  # By type.
         self.limited: dict[str, dict[Limits, LimitedSubQueue]] = {}  # By type and limits.
+        self.bundles: dict[str, Bundles] = {}  # For the types with many sub-queues in `limited`.
         # The sub-queues of suspects (tasks that may have crashed a worker), not in `heads`.
         self.suspects: dict[SuspectsKey, SubQueue] = {}
         self.count = 0  # The number of sub-queues, not counting sub-queues of suspects.
@@ -203,6 +275,7 @@ class QueuePartition(Waiter):
         # The worker groups that serve this queue and have the required tags. Some may serve only
         # certain types.
         self.groups: list[WorkerGroup] = []
+        self.pools: dict[PoolKey, Pool] = {}  # Each of these groups is in one pool.
 
     @property
     def is_open(self) -> bool:
@@ -218,6 +291,22 @@ class QueuePartition(Waiter):
         """All sub-queues, except those in `suspects`."""
         limited = [each for by_limits in self.limited.values() for each in by_limits.values()]
         return [*self.sub_queues.values(), *limited]
+
+    def every_bundle(self) -> list[Bundle]:
+        """The bundles of all types."""
+        return [each for bundles in self.bundles.values() for each in bundles.by_key.values()]
+
+    def limited_of(self, type_: str) -> Iterable[SubQueue]:
+        """The sub-queues of a type in `limited`, or their bundles if they have any."""
+        bundles = self.bundles.get(type_)
+        return self.limited[type_].values() if bundles is None else bundles.by_key.values()
+
+    def has_free_slot(self) -> bool:
+        """Whether any of its workers has a free slot, whatever its types."""
+        for pool in self.pools.values():  # noqa: SIM110 - A generator would cost more than the rest.
+            if pool.least_loaded() is not None:
+                return True
+        return False
 
     def task_lists(self) -> list[Head]:
         """All lists that directly hold tasks: plain sub-queues and lanes, but not `suspects`."""
@@ -245,8 +334,8 @@ class QueuePartition(Waiter):
         best: SubQueue | None = None
         for type_ in types:
             best = _earlier(best, self.sub_queues.get(type_))
-            if self.limited:
-                for limited in self.limited.get(type_, {}).values():
+            if type_ in self.limited:
+                for limited in self.limited_of(type_):
                     best = _earlier(best, limited)
         return best
 

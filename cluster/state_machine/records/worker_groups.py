@@ -13,15 +13,17 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
-from quorate.cluster.state_machine.model import by_sort_key
+from quorate.cluster.state_machine.records.bundles import BUNDLES_FROM, bundle_new
 from quorate.cluster.state_machine.records.ready_tasks import QueueKey, Ready
 from quorate.cluster.state_machine.records.sub_queues import (
+    LimitedSubQueue,
     QueuePartition,
     SubQueue,
     next_of,
     started_first,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
+from quorate.cluster.state_machine.records.worker_pools import POOLS_FROM, Pool, PoolEntry, PoolKey
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -52,7 +54,9 @@ class WorkerGroup:
         "members",
         "node",
         "partitions",
+        "pool_key",
         "profile",
+        "sorted_in",
         "tags",
         "types",
     )
@@ -64,6 +68,9 @@ class WorkerGroup:
         self.tags = profile[3]
         # The queue partitions that this group serves.
         self.partitions: list[QueuePartition] = []
+        self.pool_key: PoolKey = (profile[2], profile[4])
+        # Its entries in the pools that have sorted it since `available` last changed.
+        self.sorted_in: list[PoolEntry] = []
         self.members: dict[int, Worker] = {}  # By worker number.
         self.available: Ordered[Worker] = Ordered(by_load)  # The members with free slots.
         self.blocked_slots = 0  # The total number of blocked slots of all members.
@@ -83,11 +90,22 @@ class WorkerGroup:
         partitions = self.partitions
         if len(partitions) == 1:
             return partitions[0].best(self.types)
-        found = [each for each in [one.best(self.types) for one in partitions] if each is not None]
-        if len(found) <= 1:
-            return found[0] if found else None
-        is_fair = any(each.queue.is_shared_fairly for each in found)
-        return started_first(next_of(found) if is_fair else min(found, key=by_sort_key), found)
+        found: list[SubQueue] = []
+        oldest: SubQueue | None = None  # Correct only without fair scheduling.
+        is_fair = has_started = False
+        for partition in partitions:
+            best = None if partition.heads.first is None else partition.best(self.types)
+            if best is None:
+                continue
+            found.append(best)
+            if oldest is None or best.order < oldest.order:
+                oldest = best
+            is_fair = is_fair or best.queue.is_shared_fairly
+            has_started = has_started or partition.started_priority is not None
+        if oldest is None or len(found) == 1:
+            return oldest
+        chosen = next_of(found) if is_fair else oldest
+        return started_first(chosen, found) if has_started else chosen
 
 
 class WorkerGroups:
@@ -201,6 +219,9 @@ class WorkerGroups:
             load = len(worker.leases) * 1_000 // worker.slots
             worker.load_key = (load, worker.newest_token, worker.number)
             group.available.add(worker)
+        while group.sorted_in:
+            entry = group.sorted_in.pop()
+            entry.pool.changed.append(entry)
         if is_more:
             self.fresh[group] = None
 
@@ -254,18 +275,31 @@ class WorkerGroups:
         head.tasks.extend(tasks)
         if head.sort_key is None or tasks[0].sort_key < head.sort_key:
             head.refresh()
-        self.look_at(head.offered_in())
+        sub_queue = head.offered_in()
+        if ready.version >= BUNDLES_FROM and isinstance(sub_queue, LimitedSubQueue):
+            for moved in bundle_new(ready.flow, sub_queue):
+                self.look_at(moved.offered_in(), ready)
+            sub_queue = head.offered_in()
+        self.look_at(sub_queue, ready)
 
-    def look_at(self, sub_queue: SubQueue) -> None:
+    def look_at(self, sub_queue: SubQueue, ready: Ready) -> None:
         """Make the next scheduler pass check a sub-queue, if one of its workers has a free slot."""
-        available = [
-            each for each in sub_queue.partition.groups if each.available.first is not None
-        ]
-        if available and sub_queue.queue.is_shared_fairly:
-            # With fair scheduling, a task of another tenant or queue may have to go first.
-            self.look_again(available)
-        elif available:
+        partition = sub_queue.partition
+        if not partition.has_free_slot():
+            return
+        if ready.version >= POOLS_FROM or not sub_queue.queue.is_shared_fairly:
             self.fresh[sub_queue] = None
+        else:
+            # With fair scheduling, a task of another tenant or queue may have to go first.
+            self.look_at_all(partition, ready)
+
+    def look_at_all(self, partition: QueuePartition, ready: Ready) -> None:
+        """Like `look_at` for a whole partition: check its sub-queues, or its groups if fewer."""
+        if ready.version >= POOLS_FROM and len(partition.heads) < len(partition.groups):
+            for sub_queue in partition.heads:
+                self.look_at(sub_queue, ready)
+        else:
+            self.look_again([each for each in partition.groups if each.available.first is not None])
 
     def wait_apart(self, task: Task, ready: Ready) -> None:
         """Queue a suspect (a task whose worker was lost) separately, for `isolation.py`."""
@@ -303,9 +337,17 @@ class WorkerGroups:
                 del self.by_queue[namespace, queue]
         for partition in group.partitions:
             partition.groups.remove(group)
+            pool = partition.pools[group.pool_key]
+            pool.remove(group)
+            if not pool.entries:
+                del partition.pools[group.pool_key]
             ready.close_if_idle(partition)
 
     def _attend(self, group: WorkerGroup, partition: QueuePartition) -> None:
         if all(tag in group.tags for tag in partition.key[2]):
             group.partitions.append(partition)
             partition.groups.append(group)
+            pool = partition.pools.get(group.pool_key)
+            if pool is None:
+                pool = partition.pools[group.pool_key] = Pool(partition, group)
+            pool.add(group)

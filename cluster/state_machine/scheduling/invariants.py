@@ -12,6 +12,7 @@ from quorate.cluster.state_machine.records.sub_queues import (
     Head,
     LimitedSubQueue,
     QueuePartition,
+    SubQueue,
     by_order,
 )
 from quorate.cluster.state_machine.records.tasks import key_of
@@ -63,16 +64,53 @@ def _partitions(state: State) -> Iterator[str]:
             yield f"queue partition {key} is empty"
         if partition.count != len(partition.every()):
             yield f"queue partition {key} counts {partition.count} sub-queues, which is wrong"
-        ready = [each for each in partition.every() if each.sort_key is not None]
+        ready = [each for each in _offered(partition) if each.sort_key is not None]
         if sorted(ready, key=by_order) != list(partition.heads):
             yield f"queue partition {partition.key}: its heads list does not match its sub-queues"
         yield from _sub_queues(partition)
+        yield from _bundles(partition)
+        yield from _pools(partition)
         for (type_, *_), apart in partition.suspects.items():
             yield from _tasks(partition, apart, type_, is_apart=True)
     if sum(len(partitions) for partitions in state.ready.by_queue.values()) != len(
         state.ready.partitions
     ):
         yield "the index by queue contains a removed queue partition"
+
+
+def _offered(partition: QueuePartition) -> list[SubQueue]:
+    """The sub-queues and bundles that the scheduler sees."""
+    return list(dict.fromkeys(each.offered_in() for each in partition.every()))
+
+
+def _bundles(partition: QueuePartition) -> Iterator[str]:
+    """Each bundle has the sub-queues with its common limits, in scheduling order."""
+    for type_, bundles in partition.bundles.items():
+        name = f"a bundle of {type_} in {partition.key}"
+        sub_queues = partition.limited[type_].values()
+        if any(each.bundle is not bundles.by_key[bundles.key_of(each)] for each in sub_queues):
+            yield f"{name} lacks a member"
+        for bundle in bundles.by_key.values():
+            members = [each for each in sub_queues if each.bundle is bundle]
+            lanes = sorted(filter(None, [each.heads.first for each in members]), key=by_order)
+            line = [lane.sub_queue for lane in lanes]
+            heads = [each for each in line if not each.closed_limiters]
+            found = bundle.size, list(bundle.line), list(bundle.heads), bundle.sort_key
+            if not members or found != (len(members), line, heads, bundle.next_sort_key()):
+                yield f"{name} does not match its members"
+
+
+def _pools(partition: QueuePartition) -> Iterator[str]:
+    """Each worker group is in its pool, which knows the group's load or that it has changed."""
+    pooled = Counter((key, each) for key, pool in partition.pools.items() for each in pool.entries)
+    if pooled != Counter((group.pool_key, group) for group in partition.groups):
+        yield f"queue partition {partition.key}: its pools do not match its worker groups"
+    for pool in partition.pools.values():
+        for group, entry in pool.entries.items():
+            first = group.available.first
+            is_sorted = entry in group.sorted_in and entry.load_key == (first and first.load_key)
+            if is_sorted == (entry in pool.changed):
+                yield f"a pool has missed a change of worker group {group.profile}"
 
 
 def _sub_queues(partition: QueuePartition) -> Iterator[str]:
@@ -191,7 +229,7 @@ def _matched(state: State) -> Iterator[str]:
     if state.groups.fresh:
         return
     for partition in state.ready.partitions.values():
-        for sub_queue in partition.every():
+        for sub_queue in _offered(partition):
             worker = least_loaded(sub_queue)
             is_leasable = sub_queue.best() is not None and sub_queue not in state.groups.yielded
             if worker is not None and is_leasable:

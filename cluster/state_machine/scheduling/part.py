@@ -20,11 +20,12 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records import sizes
+from quorate.cluster.state_machine.records.bundles import bundle_all
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.namespaces import Namespace
 from quorate.cluster.state_machine.records.queues import Queues
 from quorate.cluster.state_machine.records.ready_tasks import Ready
-from quorate.cluster.state_machine.records.sub_queues import LimitedSubQueue, SubQueue
+from quorate.cluster.state_machine.records.sub_queues import Bundle, LimitedSubQueue, SubQueue
 from quorate.cluster.state_machine.records.worker_groups import (
     WorkerGroup,
     WorkerGroups,
@@ -168,6 +169,21 @@ class _Fresh(dict[SubQueue | WorkerGroup, None]):
     """The snapshot's `WorkerGroups.fresh`. Loading adds other items there as a side effect."""
 
 
+def _dump_bundles(state: State) -> Contents:
+    rows = [
+        (key, type_, tuple(sorted(bundles.common)))
+        for key, partition in state.ready.partitions.items()
+        for type_, bundles in partition.bundles.items()
+    ]
+    return batches(sorted(rows))
+
+
+def _load_bundles(loading: Loading, *rows: Row) -> None:
+    state = loading.state
+    for key, type_, common in rows:
+        bundle_all(state.flow, state.ready.partitions[key], type_, common)
+
+
 def _dump_yielded(state: State) -> Contents:
     return batches(map(_source, state.groups.yielded))
 
@@ -195,6 +211,8 @@ def _source(source: SubQueue | WorkerGroup) -> tuple[Any, ...] | None:
     if isinstance(source, WorkerGroup):
         return (source.profile,) if source.members else None
     partition = source.partition
+    if isinstance(source, Bundle):
+        return (partition.key, source.type, source.limits, source.demand) if source.size else None
     if isinstance(source, LimitedSubQueue):
         there = partition.limited.get(source.type, {}).get(source.limits)
         return (partition.key, source.type, source.limits) if there is source else None
@@ -214,6 +232,8 @@ def _found(state: State, source: Row | None) -> SubQueue | WorkerGroup:
             return state.ready.partitions[key].sub_queues[type_]
         case (key, type_, limits):
             return state.ready.partitions[key].limited[type_][limits]
+        case (key, type_, limits, demand):
+            return state.ready.partitions[key].bundles[type_].by_key[limits, demand]
     raise ValueError(f"neither a sub-queue nor a worker group: {source!r}")
 
 
@@ -227,12 +247,20 @@ def _free_sub_queues(state: State) -> Iterator[None]:
             if isinstance(head, LimitedSubQueue):
                 head.lanes.clear()
                 yield from head.heads.drain()
+        for bundle in partition.every_bundle():
+            _detach(bundle)
+            yield from bundle.heads.drain()
+            yield from bundle.line.drain()
+        for pool in partition.pools.values():
+            pool.free()
         _detach(partition)
         yield from partition.heads.drain()
         partition.sub_queues.clear()
         partition.limited.clear()
         partition.suspects.clear()
         partition.groups.clear()
+        partition.pools.clear()
+        partition.bundles.clear()
     state.ready = Ready(state.flow)
 
 
@@ -247,6 +275,7 @@ def _detach(waiter: Waiter) -> None:
 SCHEDULER = Part(
     records=None,
     sections=(
+        Section("bundles", _dump_bundles, _load_bundles),
         Section("yielded", _dump_yielded, _load_yielded),
         Section("fresh", _dump_fresh, _load_fresh),
     ),

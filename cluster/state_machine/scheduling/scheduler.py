@@ -17,9 +17,10 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX
-from quorate.cluster.state_machine.records.sub_queues import Head, SubQueue
+from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.records.worker_groups import Profile, WorkerGroup, by_load
+from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
+from quorate.cluster.state_machine.records.worker_pools import POOLS_FROM, Pool
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.state import State
@@ -34,6 +35,7 @@ AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not pr
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
 _Hidden = list[tuple[Head, savings.Saving]]
+_Source = SubQueue | WorkerGroup | Pool  # Its method `best` names the sub-queue to serve next.
 
 
 def match(state: State) -> None:
@@ -52,7 +54,7 @@ def match(state: State) -> None:
     while fresh:
         token, units_left = state.newest_token, state.units_left
         hidden: _Hidden = []
-        sources = _groups(fresh) if state.ready.started else _sources(fresh)
+        sources = _sources(state) if state.machine_version >= POOLS_FROM else _former_sources(fresh)
         # This iteration can add new items to `fresh`. For example, when a task expires, the next
         # task with the same ordering key becomes available.
         fresh.clear()
@@ -69,7 +71,7 @@ def match(state: State) -> None:
         if not state.units_left or state.newest_token >= token_max:
             added = list(fresh)
             fresh.clear()
-            fresh.update(dict.fromkeys(sources + added))
+            fresh.update(dict.fromkeys(_without_pools(sources) + added))
             return
 
 
@@ -81,30 +83,55 @@ def _show_again(hidden: _Hidden, to_check: dict[SubQueue | WorkerGroup, None]) -
         to_check[head.offered_in()] = None
 
 
-def _groups(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
-    """Like `_sources`, while started work is waiting. Only a worker group lets that go first.
+def _sources(state: State) -> list[_Source]:
+    """The sub-queues, worker groups and pools to serve.
 
-    Tasks are then not leased in the order of their sort keys, so the order of the groups matters.
+    With fair scheduling, or while started work is waiting, another task may have to go before those
+    of a sub-queue. Only its workers can tell, so they replace it. Tasks are then not leased in the
+    order of their sort keys, so every node must have the groups and pools in the same order.
     """
-    found: dict[Profile, WorkerGroup] = {}
-    for source in fresh:
+    sources: list[_Source] = []
+    choosers: dict[WorkerGroup | Pool, None] = {}
+    for source in state.groups.fresh:
         if isinstance(source, WorkerGroup):
             if source.members:
-                found[source.profile] = source
-        elif source.sort_key is not None:
-            for group in source.partition.groups:
-                found[group.profile] = group
-    return [found[profile] for profile in sorted(found)]
+                choosers[source] = None
+        elif source.best() is None:
+            continue
+        elif state.ready.started or source.queue.is_shared_fairly:
+            for pool in source.partition.pools.values():
+                choosers[pool.only or pool] = None
+        else:
+            sources.append(source)
+    sources.extend(sorted(choosers, key=_by_identity) if len(choosers) > 1 else choosers)
+    return sources
 
 
-def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | WorkerGroup]:
-    """The sub-queues and worker groups to serve.
+def _by_identity(source: WorkerGroup | Pool) -> tuple[object, ...]:
+    if isinstance(source, Pool):
+        return 1, source.partition.key, source.key
+    return 0, source.profile
+
+
+def _without_pools(sources: list[_Source]) -> list[SubQueue | WorkerGroup]:
+    """What an unfinished pass leaves for the next one. Snapshots cannot name pools."""
+    left: list[SubQueue | WorkerGroup] = []
+    for source in sources:
+        if isinstance(source, Pool):
+            left.extend(source.partition.heads)
+        else:
+            left.append(source)
+    return left
+
+
+def _former_sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[_Source]:
+    """`_sources` before version 4 of the state machine.
 
     A queue may have switched to fair scheduling after one of its sub-queues was added to *fresh*.
     That sub-queue is then replaced by its worker groups, because only a worker group compares the
     sub-queues of all tenants.
     """
-    sources: list[SubQueue | WorkerGroup] = []
+    sources: list[_Source] = []
     for source in fresh:
         if (
             isinstance(source, SubQueue)
@@ -117,9 +144,7 @@ def _sources(fresh: dict[SubQueue | WorkerGroup, None]) -> list[SubQueue | Worke
     return sources
 
 
-def _serve_all(
-    state: State, sources: list[SubQueue | WorkerGroup], token_max: int, hidden: _Hidden
-) -> None:
+def _serve_all(state: State, sources: list[_Source], token_max: int, hidden: _Hidden) -> None:
     """Repeatedly serve the sub-queue or worker group whose first task has the lowest sort key."""
     sub_queues = [source.best() for source in sources]
     sort_keys = [
@@ -148,7 +173,7 @@ def _serve(state: State, sub_queue: SubQueue, token_max: int, hidden: _Hidden) -
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     run = task.run
     if run is not None and run.unstarted_by:
-        worker = least_loaded(sub_queue, but=run.unstarted_by) or worker
+        worker = _least_loaded_other(sub_queue, run.unstarted_by) or worker
     if task.expires_at_ms is None or not transitions.is_expired(state, task):
         if not (task.spec.has_limiters and _yields(state, task, sub_queue, hidden)):
             suspect = _suspect_before(state, task, worker)
@@ -169,8 +194,11 @@ def _yields(state: State, task: Task, sub_queue: SubQueue, hidden: _Hidden) -> b
     saving = savings.saving_against(state, task, hidden[-1][1] if hidden else None)
     if saving is None:
         return False
-    head = sub_queue if saving.limiter.siblings is None else task.spec.head
+    head = task.spec.head
     assert head is not None, "a pending task must have a sub-queue or lane"
+    if saving.limiter.siblings is None and isinstance(head, Lane):
+        # The other members of a bundle do not need this member's own limits.
+        head = head.sub_queue if head.sub_queue in saving.limiter.waiters else sub_queue
     head.is_yielding = True
     head.refresh()
     hidden.append((head, saving))
@@ -184,21 +212,20 @@ def _suspect_before(state: State, task: Task, worker: Worker) -> Task | None:
     return isolation.ahead_of(state, task, worker)
 
 
-def least_loaded(sub_queue: SubQueue, but: tuple[int, ...] = ()) -> Worker | None:
-    """The least loaded worker that can take the next task.
-
-    Workers whose number is in *but* are skipped.
-    """
+def least_loaded(sub_queue: SubQueue) -> Worker | None:
+    """The least loaded worker that can take the next task."""
     best: Worker | None = None
-    for group in sub_queue.partition.groups:
-        worker = group.available.first
-        if worker is not None and worker.number in but:
-            worker = _first_other(group, but)
-        if worker is None or group.node.is_suspended or not group.serves(sub_queue.type):
-            continue
-        if best is None or by_load(worker) < by_load(best):
+    for pool in sub_queue.partition.pools.values():
+        worker = pool.least_loaded() if pool.takes(sub_queue.type) else None
+        if worker is not None and (best is None or by_load(worker) < by_load(best)):
             best = worker
     return best
+
+
+def _least_loaded_other(sub_queue: SubQueue, but: tuple[int, ...]) -> Worker | None:
+    """Like `least_loaded`, without the workers whose number is in *but*."""
+    found = [_first_other(group, but) for group in isolation.groups_of(sub_queue)]
+    return min([worker for worker in found if worker is not None], key=by_load, default=None)
 
 
 def _first_other(group: WorkerGroup, but: tuple[int, ...]) -> Worker | None:

@@ -47,7 +47,7 @@ TENANTS = (None, None, "a", "b")
 RATES = (None, None, None, Rate(1, 1_000), Rate(3, 1_000, 2))
 
 
-def new_task(rng, number):
+def new_task(rng, number, demands):
     key = rng.choice((None, None, "k", "l"))
     among = rng.choice((None, None, None, *UniqueAmong))
     return NewTask.of(
@@ -65,7 +65,7 @@ def new_task(rng, number):
         ),
         requires=rng.choice(((), (), ("gpu",))),
         tenant=rng.choice(TENANTS),
-        limits=rng.choice(((), (), (("l", 1),), (("l", 2),), (("l", 1), ("m", 1)))),
+        limits=rng.choice(demands),
         key=key,
         holds_key=key is not None and rng.random() < 0.3,
         unique=among and Unique(rng.choice((b"1", b"2")), among, 2_000, rng.random() < 0.6),
@@ -106,6 +106,9 @@ class JudgedDriver(FlowDriver):
 class History:
     """Random commands. Sometimes a copy replaces the state machine."""
 
+    limits = "lm"
+    demands = ((), (), (("l", 1),), (("l", 2),), (("l", 1), ("m", 1)))
+
     def __init__(self, seed):
         self.rng = random.Random(seed)
         self.driver = JudgedDriver()
@@ -125,7 +128,7 @@ class History:
     def submit(self):
         for _ in range(self.rng.randint(1, 4)):
             self.count += 1
-            new = new_task(self.rng, self.count)
+            new = self.new_task()
             visible = self.rng.choice((None, (new.spec.queue,)))
             equal = self.equal_to(new, visible)
             reply = self.driver.do(Submit((new,), visible)).tasks[0]
@@ -135,6 +138,9 @@ class History:
                 owner = new.spec.tenant if unique.in_queue else None
                 task = self.driver.machine.state.task("default", new.id)
                 self.recent[new.spec.queue, unique.digest, unique.in_queue, owner] = task
+
+    def new_task(self):
+        return new_task(self.rng, self.count, self.demands)
 
     def equal_to(self, new, visible):
         """The id of the task that counts as equal to a new one."""
@@ -209,7 +215,7 @@ class History:
             tenant_rate=rng.choice(RATES),
             tenant_weights=rng.choice(((), (("a", 3),))),
         )
-        name = rng.choice("lm")
+        name = rng.choice(self.limits)
         commands = SetLimit(name, limit), DeleteLimit(name), SetQueue(rng.choice(QUEUES), queue)
         self.driver.do(rng.choices(commands, (4, 1, 5))[0])
 
@@ -247,7 +253,9 @@ class History:
         state = self.driver.machine.state
         if state.groups.yielded and not state.ready.suspects:
             is_running = self.driver.running() or state.flow.overruns.by_token
-            assert is_running or state.flow.timers.first is not None
+            # A silent worker counts as busy until it answers or is lost.
+            is_silent = any(worker.is_silent for worker in state.sessions.values())
+            assert is_running or is_silent or state.flow.timers.first is not None
 
     def nobody_waits_in_vain(self):
         state = self.driver.machine.state

@@ -87,12 +87,13 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
     assert set(WorkerNode.__slots__) == {"groups", "id", "is_suspended"}
     assert set(WorkerGroup.__slots__) == {
         "available", "blocked_slots", "partitions", "members", "node", "profile", "tags",
-        "types",
+        "types", "pool_key", "sorted_in",
     }  # fmt: skip
     assert set(Ready.__slots__) == {
-        "partitions", "by_queue", "flow", "renews_empty", "started", "suspects",
+        "partitions", "by_queue", "flow", "version", "started", "suspects",
     }  # fmt: skip
     assert set(QueuePartition.__slots__) == {
+        "bundles", "pools",
         "count", "groups", "heads", "is_paused", "key", "limited", "sub_queues", "suspects",
         "started_priority",
     }  # fmt: skip
@@ -102,7 +103,7 @@ def test_every_part_of_the_state_is_dumped_or_follows_from_what_is():
         "is_yielding",  # It is false between scheduler passes.
     }  # fmt: skip
     assert set(SubQueue.__slots__) == {"partition", "type"}
-    assert set(LimitedSubQueue.__slots__) == {"heads", "lanes", "limits"}
+    assert set(LimitedSubQueue.__slots__) == {"bundle", "heads", "lanes", "limits", "line_order"}
     assert set(Limiter.__slots__) == {
         "last_sort_key",
         "_interval", "_slack", "concurrency", "free_from", "key", "rate", "siblings",

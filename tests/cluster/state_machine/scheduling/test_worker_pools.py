@@ -1,0 +1,82 @@
+"""Pools find the worker that a scan would find, and tags that no task requires change nothing."""
+
+import random
+
+import pytest
+
+from quorate.cluster.state_machine.new_task import NewTask
+from quorate.cluster.state_machine.scheduling import invariants, scheduler
+from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
+from quorate.cluster.state_machine.tasks.commands import Submit
+from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+
+QUEUES = ("default", "other")
+SEEDS = [
+    pytest.param(range(2), id="some"),
+    pytest.param(range(2, 100), id="all", marks=pytest.mark.search),
+]
+
+
+def random_work(seed, version, *, tags, requires=((),), copy_every=1_000):
+    """The events of each step. *tags* gives a worker's tags from its number."""
+    rng, driver = random.Random(seed), FlowDriver(version)
+    driver.queue(max_concurrency=rng.choice((None, 4)), weight=rng.choice((1, 1, 2)))
+    tenants = (None,) if seed % 2 else "abc"
+    for number in range(50):
+        workers = [*driver.machine.state.namespace("default").workers]
+        chance, running = rng.random(), driver.running()
+        if len(workers) < 6:
+            driver.worker(f"w{number}", rng.randint(1, 3), queues=QUEUES, tags=tags(number))
+        elif chance < 0.05:
+            driver.do(Leave(rng.choice(workers)))
+        elif chance < 0.15:
+            driver.do(Heartbeat(rng.choice(workers), (), rng.choice(("n1", "n2"))))
+        elif chance < 0.75 and running:
+            driver.complete(rng.choice(running))
+        else:
+            choices = {"queue": QUEUES, "tenant": tenants, "requires": requires}
+            drawn = [{key: rng.choice(each) for key, each in choices.items()} for _ in range(3)]
+            tasks = [
+                NewTask.of(f"{number}-{n}", "t", b"", "", **one) for n, one in enumerate(drawn)
+            ]
+            driver.do(Submit(tuple(tasks)))
+        yield driver.events
+        if not number % copy_every:
+            driver.machine = copy_of(driver.machine)
+
+
+@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize("seeds", SEEDS)
+def test_workers_with_tags_of_their_own_get_the_same_tasks_as_workers_without(seeds, version):
+    for seed in seeds:
+        tagged = random_work(seed, version, tags=lambda number: (f"tag{number}",))
+
+        assert list(tagged) == list(random_work(seed, version, tags=lambda _: ())), f"seed {seed}"
+
+
+@pytest.mark.parametrize("seeds", SEEDS)
+def test_loading_snapshots_changes_no_decision(seeds, monkeypatch):
+    mixed = {"tags": lambda n: ("xyz"[n % 3], f"tag{n}"), "requires": ((), (), ("x",), ("y",))}
+    for seed in seeds:
+        monkeypatch.setattr(scheduler, "LEASES_MAX", 1_000 if seed % 3 else 1)
+        copied = random_work(seed, 4, copy_every=5, **mixed)
+
+        assert list(copied) == list(random_work(seed, 4, **mixed)), f"seed {seed}"
+
+
+@pytest.mark.parametrize(
+    ("sentence", "fault"),
+    [
+        ("its pools do not match", lambda pool: pool.entries.clear()),
+        ("a pool has missed a change", lambda pool: pool.changed.clear()),
+    ],
+)
+def test_a_planted_fault_is_found(driver, sentence, fault):
+    driver.worker()
+    driver.submit("a")
+    (partition,) = driver.machine.state.ready.partitions.values()
+
+    fault(*partition.pools.values())
+
+    assert any(sentence in each for each in invariants.check(driver.machine.state))
