@@ -24,6 +24,7 @@ from quorate.cluster.replication.archive_lookups import ArchiveLookups
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.event_stream import From, Subscriber, Watch, Watches
+from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
 from quorate.cluster.replication.leader import NOBODY, Planner
 from quorate.cluster.replication.log_reader import ENTRIES_MAX, RawPage, cut_out
 from quorate.cluster.replication.maintenance import Maintenance
@@ -96,6 +97,7 @@ class Replica:
         )
         self._watches = Watches(machine)
         self.topics = Topics(driver)
+        self.idle_heartbeats = IdleHeartbeats(machine, self._view)
         self._backlog = open_backlog(settings)
         self._sequencer = open_sequencer(
             settings,

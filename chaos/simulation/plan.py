@@ -103,6 +103,8 @@ class Plan:
     page_postings: int = 4
     range_bits: int = RANGE_BITS
     key_seconds: float = 86_400.0
+    # Whether there are idle workers, workers have tags of their own, and tasks name many limits.
+    is_crowded: bool = False
 
     @property
     def archive(self) -> ArchiveSettings:

@@ -26,6 +26,7 @@ from quorate.chaos.simulation.clients.archivist import Archivist
 from quorate.chaos.simulation.clients.clients import Client, Reader, Submitter
 from quorate.chaos.simulation.clients.deployer import Deployer
 from quorate.chaos.simulation.clients.historian import Historian
+from quorate.chaos.simulation.clients.idle_fleet import IdleFleet
 from quorate.chaos.simulation.clients.limit_admin import LimitAdmin
 from quorate.chaos.simulation.clients.output import Emitter, Follower
 from quorate.chaos.simulation.clients.queue_admin import Steward
@@ -327,6 +328,7 @@ class Simulation:
             (Uploader, plan.uploaders),
             (LargeWorker, plan.uploaders),
             (StoreUser, plan.store_users),
+            (IdleFleet, int(plan.is_crowded)),
             (Historian, int(plan.block_rows > 0)),
             (Archivist, int(plan.body_bytes > 0)),
         )
@@ -343,7 +345,10 @@ class Simulation:
         client.pause_seconds = plan.pause_seconds
         client.chosen_retries = plan.chosen_retries
         client.body_bytes = plan.body_bytes
-        if kind is Broadcaster:
+        client.is_crowded = plan.is_crowded
+        if kind is IdleFleet:
+            client.lease_seconds = plan.lease_seconds
+        if kind in (Broadcaster, IdleFleet):
             client.on_broken = self.judge.broken
         if kind is Archivist:
             client.on_backup = self.cluster.bodies.backed_up

@@ -685,4 +685,15 @@ PROFILES["full-archive"] = PROFILES["small-quotas"]._replace(
         "body_bytes": (8_000,),
     },
 )
+PROFILES["crowded"] = PROFILES["limited"]._replace(
+    why="idle workers send heartbeats, and tasks wait for many sets of limits, while nodes fail",
+    shape={
+        **PROFILES["limited"].shape,
+        "is_crowded": (True,),
+        "is_upgraded": (False, False, True),
+        "submitters": (2,),
+        "lease_seconds": (4.0,),
+    },
+    is_drawn=False,
+)
 DRAWN = sorted(name for name, profile in PROFILES.items() if profile.is_drawn)

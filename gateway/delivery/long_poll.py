@@ -201,6 +201,7 @@ class Polls:
             await asyncio.sleep(machine.heartbeat_ms / 1000)
             if machine.version < SIGNS_OF_LIFE_FROM:
                 continue
+            await self._replica.idle_heartbeats.wait_for_round(sign)
             try:
                 await self._replica.propose(sign)
             except QuorateError as error:  # Harmless: sessions do not expire without a leader.

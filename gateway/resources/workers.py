@@ -489,7 +489,7 @@ async def heartbeat(call: Call, worker_id: str, body: Members) -> Reply[OrdersRe
     service, tokens = call.service, _distinct(body[LEASE_TOKENS])
     blocked_slots = body[BLOCKED_SLOTS] if service.rules >= BLOCKED_SLOTS_FROM else 0
     command = Heartbeat(worker_id, tokens, service.node_id, blocked_slots=blocked_slots)
-    committed = await service.propose(command)
+    committed = await service.propose(await service.replica.idle_heartbeats.wait_for_round(command))
     renewed = committed.reply
     return Reply(
         {"cancel": list(renewed.cancel), "lost": list(renewed.lost), "drain": renewed.drain},

@@ -94,6 +94,11 @@ UNSEEN = {
         if (bug.profile or "").endswith("archive")
     },
     **{name: "real runs use no topics" for name, bug in bugs().items() if bug.profile == "flooded"},
+    **{
+        name: "real runs have few workers and no limits"
+        for name, bug in bugs().items()
+        if bug.profile == "crowded"
+    },
     "acks-of-another-term": _SLOW,
     "cluster-time-jumps": "leases end early, as they may",
     "commit-beyond-vouched": _NOT_YET,

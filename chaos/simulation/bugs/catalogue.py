@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from quorate.chaos.simulation.bugs import (
     archive,
     bodies,
+    crowds,
     disk_quota,
     flow_control,
     hosts,
@@ -30,6 +31,7 @@ from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 SOURCES = (  # Importing these modules fills the catalogue.
     archive,
     bodies,
+    crowds,
     disk_quota,
     flow_control,
     hosts,

@@ -63,6 +63,7 @@ class Client(Caller):
 
     chosen_retries = 0.0  # See `Plan`.
     body_bytes = 0  # See `Plan`.
+    is_crowded = False  # See `Plan`.
 
     def __init__(
         self,
@@ -253,6 +254,8 @@ class Submitter(Client):
     def _flow_control(self) -> dict[str, Any]:
         """Return random flow control options for a task. Often only one is chosen."""
         roll = self.dice
+        if self.is_crowded and roll.random() < 0.7:
+            return {"limits": (*roll.choice(DEMANDS[1:]), (f"host{roll.randrange(20)}", 1))}
         if roll.random() < 0.3:
             return {"limits": roll.choice(DEMANDS[1:3])}
         if roll.random() < 0.4:

@@ -67,7 +67,7 @@ class Worker(Client):
             "",
             QUEUES,
             (),
-            (),
+            (worker_id,) if self.is_crowded else (),
             self.slots,
             home.name,
             code_version=version,

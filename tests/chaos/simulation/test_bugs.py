@@ -43,7 +43,7 @@ PROFILED = (
     "transfer-waits-for-disk",
     "workers-replace-limits",
     *(name for name, bug in bugs().items() if (bug.profile or "").endswith("archive")),
-    *(name for name, bug in bugs().items() if bug.profile == "flooded"),
+    *(name for name, bug in bugs().items() if bug.profile in ("crowded", "flooded")),
     *(name for name, bug in bugs().items() if bug.profile in ("small-quotas", "uploads")),
     *(name for name, bug in bugs().items() if bug.profile in ("store", "full-store")),
     *(name for name, bug in bugs().items() if bug.profile in ("snoozed", "streamed", "workflows")),

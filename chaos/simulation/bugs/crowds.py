@@ -1,0 +1,40 @@
+"""Planted bugs in what makes many workers and limits cheap: rounds of heartbeats, and bundles."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
+from quorate.cluster.replication import idle_heartbeats
+from quorate.cluster.replication.idle_heartbeats import IdleHeartbeats
+from quorate.cluster.state_machine.records.sub_queues import Bundle
+
+PROFILE = "crowded"
+
+
+@planted("late-heartbeats-wait", removes="only punctual heartbeats wait", profile=PROFILE)
+def _late_heartbeats_wait(stack: ExitStack) -> None:
+    replace(stack, IdleHeartbeats, "_is_punctual", constant(True))
+
+
+@planted("news-wait", removes="only heartbeats without news wait", profile=PROFILE)
+def _news_wait(stack: ExitStack) -> None:
+    replace(stack, IdleHeartbeats, "_has_news", constant(False))
+
+
+@planted("rounds-too-long", removes="short leases have short rounds", profile=PROFILE)
+def _rounds_too_long(stack: ExitStack) -> None:
+    replace(stack, idle_heartbeats, "ROUNDS_PER_INTERVAL", lambda _: 1)
+
+
+@planted("old-lease-lists", removes="a heartbeat that has waited lists no leases", profile=PROFILE)
+def _old_lease_lists(stack: ExitStack) -> None:
+    replace(stack, idle_heartbeats, "replace", lambda _: lambda heartbeat, **_fields: heartbeat)
+
+
+@planted("bundles-unlimited", removes="a bundle waits for its common limits", profile=PROFILE)
+def _bundles_unlimited(stack: ExitStack) -> None:
+    def next_sort_key(self: Bundle) -> int | None:
+        return None if self.heads.first is None or self.is_yielding else self.heads.first.sort_key
+
+    replace(stack, Bundle, "next_sort_key", lambda _: next_sort_key)
