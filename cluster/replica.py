@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import replace
 from typing import Any, Self, TypeVar
@@ -113,6 +113,7 @@ class Replica:
         self._proposals = self._open_proposals(host)
         self._disk_quotas = DiskQuotas(driver, machine, self._proposals, settings.disk_bytes_max)
         self._leadership: tuple[int, str | None, PeerConnection | None] = (-1, None, None)
+        self.leader_listeners: list[Callable[[], None]] = []  # They must not raise.
         self._was_serving = False
         self._applied_term = 0
         self._next_checks_at = 0.0
@@ -463,6 +464,11 @@ class Replica:
         """The id of the cluster; empty until all members have connected to each other."""
         return self._engine.configuration.cluster_id
 
+    @property
+    def term_and_leader(self) -> tuple[int, str | None]:
+        """This part of `status` is quick to get. `leader_listeners` are called when it changes."""
+        return self._engine.term, self._engine.leader
+
     def usage(self) -> Usage:
         """Return how much memory and disk space this node uses."""
         return usage(
@@ -596,3 +602,5 @@ class Replica:
         self._read_index.leader_changed()
         self._proposals.leader_changed()
         self._snapshots.leader_changed()
+        for listener in self.leader_listeners:
+            listener()

@@ -18,7 +18,7 @@ from quorate.gateway.access.permits import current_permit, unchanged
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.bodies import Arriving
-from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, receive
+from quorate.gateway.server.listener import EDGE, arriving, can_upgrade, has_room, receive
 from quorate.gateway.server.service import Service
 from quorate.gateway.websocket_calls import CallsInFlight
 from quorate.gateway.wire import frames
@@ -88,8 +88,30 @@ class ServedConnection:
 
     async def serve(self) -> None:
         """Read messages and answer their calls until either side closes."""
-        with arriving(self._request) as counted, _token_changed() as changed:
+        with arriving(self._request) as counted, _token_changed() as changed, self._leader_told():
             await self._serve(counted, changed)
+
+    @contextmanager
+    def _leader_told(self) -> Iterator[None]:
+        """If the peer has asked for it, send the leader now and after each change."""
+        if frames.WATCH_LEADER not in self._request.headers:
+            yield
+            return
+        replica, is_welcome = self._service.replica, has_room(self._request)
+
+        def tell() -> None:
+            known = frames.Leadership(
+                replica.cluster_id, replica.node_id, *replica.term_and_leader, is_welcome
+            )
+            if not self._calls.is_leaving:
+                self._outbox.put(frames.packed_push("leader", frames.packed(known)))
+
+        tell()
+        replica.leader_listeners.append(tell)
+        try:
+            yield
+        finally:
+            replica.leader_listeners.remove(tell)
 
     async def _serve(self, counted: Arriving, changed: asyncio.Future[Problem]) -> None:
         reading = asyncio.create_task(self._read(counted))

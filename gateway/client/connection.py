@@ -139,9 +139,12 @@ class Connection:
         # refuse some fields of calls.
         self.is_first_version = socket.protocol == PROTOCOL
         self.knows_steps = socket.protocol == NEWEST_PROTOCOL
+        # With `watches_leader`, the node's last report. None once the node stops or is gone.
+        self.leadership: frames.Leadership | None = None
+        self.on_change: Callable[[], None] = lambda: None  # Called when that is set.
         self._session = session
         self._socket = socket
-        self._on_pushed = on_pushed
+        self.on_pushed = on_pushed
         self._loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Answer]] = {}
@@ -170,6 +173,7 @@ class Connection:
         *,
         on_pushed: OnPushed = lambda _pushed: None,
         credentials: Credentials | None = None,
+        watches_leader: bool = False,
     ) -> Self:
         """Connect to the node at *url*, `http://host:port`.
 
@@ -181,13 +185,14 @@ class Connection:
                 support the protocol.
         """
         credentials = credentials or Credentials.given()
+        watching = {frames.WATCH_LEADER: "true"} if watches_leader else {}
         session = aiohttp.ClientSession(middlewares=(send_once,), ws_response_class=ClientSocket)
         try:
             async with asyncio.timeout(OPEN_SECONDS):
                 socket = await session.ws_connect(
                     f"{url}/connect",
                     protocols=PROTOCOLS,
-                    headers=credentials.headers(url),
+                    headers={**credentials.headers(url), **watching},
                     ssl=credentials.tls,
                     heartbeat=ALIVE_SECONDS,
                     max_msg_size=MESSAGE_BYTES_MAX,
@@ -304,6 +309,7 @@ class Connection:
         for task in (self._running, *self._senders):
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._session.detach()
+        self.on_change = lambda: None
         transport: Any = self._socket._writer.transport
         # A closed loop raises RuntimeError for each callback that is scheduled on it.
         with suppress(RuntimeError):
@@ -377,8 +383,16 @@ class Connection:
                 response = self._calls.pop(received.number, None)
                 if response is not None and not response.done():
                     response.set_result(Answer(received.status, received.value, received.index))
+            elif received.kind == "leader":
+                self._set_leadership(frames.read_leadership(received.content))
             else:
-                self._on_pushed(received)
+                self.on_pushed(received)
+                if received.kind == "leaving":
+                    self._set_leadership(None)
+
+    def _set_leadership(self, leadership: frames.Leadership | None) -> None:
+        self.leadership = leadership
+        self.on_change()
 
     def _set_timer(self, deadline: float) -> None:
         """Reschedule `_expire` for *deadline*. If *deadline* is infinite, only cancel the timer."""
@@ -417,6 +431,7 @@ class Connection:
         for response in self._calls.values():
             if not response.done():
                 response.set_exception(lost)
+        self._set_leadership(None)
 
 
 def _tls_hint(url: str) -> str:

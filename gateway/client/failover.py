@@ -19,9 +19,10 @@ from quorate.cluster.errors import NoQuorum, OutcomeUnknown, Overloaded, Quorate
 from quorate.cluster.results import PROPOSE_TIMEOUT_SECONDS
 from quorate.cluster.state_machine.model import PAYLOAD_BYTES_MAX
 from quorate.gateway.client import large_values
-from quorate.gateway.client.connection import Answer, AnswerLost, Oversized, Unreachable
+from quorate.gateway.client.connection import Answer, AnswerLost, Connection, Oversized, Unreachable
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.errors import refusal
+from quorate.gateway.client.leader_route import WRITES, LeaderRoute
 from quorate.gateway.client.older_nodes import without_members
 from quorate.gateway.client.pool import Connections
 from quorate.gateway.client.repeatable_calls import READS, retry_safety_of
@@ -74,6 +75,7 @@ class _Call(Struct):
     until: float  # The loop time at which retries end.
     is_limited: bool  # Whether an attempt in progress must also end at `until`.
     may_upload: bool = False
+    url: str = ""  # Of the latest attempt.
     failures: int = 0
     may_have_happened: bool = False
 
@@ -129,7 +131,9 @@ class Caller:
         self.patience_seconds = patience_seconds
         self._loop = asyncio.get_running_loop()  # Kept, because each lookup makes a system call.
         self._nodes = nodes
-        self._connections = Connections(nodes.avoid, credentials)
+        self._connections = Connections(nodes.avoid, credentials, watches_leader=len(urls) > 1)
+        self._route = LeaderRoute(urls, self._connections, credentials)
+        self._routed = WRITES if len(urls) > 1 else frozenset()
         self._waiting = _Places(WAITING_MAX)
         self._calling = _Places(CALLING_MAX)
         self.transfers = asyncio.Semaphore(TRANSFERS_MAX)
@@ -138,10 +142,12 @@ class Caller:
 
     def retire(self) -> None:
         """Close each connection once its calls are answered. A later call opens a new one."""
+        self._route.retire()
         self._connections.retire()
 
     async def close(self) -> None:
         """Close the connections. A later call opens new ones."""
+        await self._route.close()
         await self._connections.close()
 
     async def call(
@@ -183,11 +189,10 @@ class Caller:
             if wait:
                 call = self._as_long_poll(call, wait, now + patience)
             while True:
-                url = self._nodes.first
-                answer = await self._attempt(url, call)
+                answer = await self._attempt(self._nodes.first, call)
                 if 0 < answer.status < 400 or (answer.status == 503 and accepts_503):
                     return answer
-                await self._prepare_retry(url, call, answer)
+                await self._prepare_retry(call.url, call, answer)
         except Oversized:
             if not call.may_upload:
                 raise
@@ -247,24 +252,18 @@ class Caller:
         )
 
     async def _attempt(self, url: str, call: _Call) -> Answer:
-        """Send *call* to one node.
+        """Send *call* to the node at *url*, or to its leader.
 
         The returned status is 0 if the node was not reached, and 504 if the response was lost.
-
-        If `call.is_limited` is set and the retry deadline is near, the node is asked with
-        `Prefer: wait` to answer by that deadline. Its answer then says whether it executed the
-        call. Old nodes do not support this.
         """
-        connections, seconds, extras = self._connections, call.answer_seconds, call.extras
+        connections = self._connections
+        call.url, routed = url, None
         try:
-            connection = connections.get(url) or await connections.open(url)
-            if call.is_limited and not connection.is_first_version:
-                left = call.until - self._loop.time()
-                # Shorten the timeouts of this attempt only if little time is left.
-                if left < seconds + PROPOSE_TIMEOUT_SECONDS:
-                    left = max(left, ATTEMPT_SECONDS_MIN)
-                    seconds = min(seconds, left + LATE_SECONDS)
-                    extras = preferring_wait(extras, left)
+            connection = home = connections.get(url) or await connections.open(url)
+            if call.is_limited and call.name in self._routed:
+                connection = routed = await self._route.begin(home, call.name, call.body)
+                call.url = routed.url
+            seconds, extras = self._limits(call, connection)
             before = connection.transfers.seconds
             answer = await connection.call(
                 call.name,
@@ -281,13 +280,34 @@ class Caller:
                 answer = Answer(UNAUTHORIZED, {"detail": str(error), "code": "unauthorized"}, 0)
         except AnswerLost as error:
             answer = Answer(LOST, {"detail": error.reason}, 0)
+        finally:
+            if routed is not None:
+                self._route.end()
+                connections.close_if_idle(routed)
         if not _is_retried(answer):
             self._answered_at, self._refused = self._loop.time(), None
+            if routed is not None and routed is home:
+                await self._route.succeeded_at(home)
             return answer
+        self._route.avoid(routed)
         self._refused = answer
         if answer.status != UNREACHED:  # Extend the deadline by the time spent on large transfers.
             call.until += connection.transfers.seconds - before
         return answer
+
+    def _limits(self, call: _Call, connection: Connection) -> tuple[float, Mapping[str, object]]:
+        """The timeout and the extras of an attempt.
+
+        If `call.is_limited` is set and the retry deadline is near, the node is asked with
+        `Prefer: wait` to answer by that deadline. Its answer then says whether it executed the
+        call. Old nodes do not support this.
+        """
+        seconds, left = call.answer_seconds, call.until - self._loop.time()
+        is_near = call.is_limited and left < seconds + PROPOSE_TIMEOUT_SECONDS
+        if not is_near or connection.is_first_version:
+            return seconds, call.extras
+        left = max(left, ATTEMPT_SECONDS_MIN)
+        return min(seconds, left + LATE_SECONDS), preferring_wait(call.extras, left)
 
     async def _prepare_retry(self, url: str, call: _Call, answer: Answer) -> None:
         """Pause if needed before a retry on the next node. Raise if no retry is allowed."""

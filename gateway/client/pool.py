@@ -16,7 +16,10 @@ OnLeaving = Callable[[str], None]
 class Connections:
     """One connection to each node, opened by the first call to it and reopened when needed."""
 
-    def __init__(self, on_leaving: OnLeaving, credentials: Credentials) -> None:
+    def __init__(
+        self, on_leaving: OnLeaving, credentials: Credentials, *, watches_leader: bool
+    ) -> None:
+        self._watches_leader = watches_leader
         self._on_leaving = on_leaving  # Called with the URL of a node that is about to stop.
         self._credentials = credentials
         self._opened: dict[str, asyncio.Task[Connection]] = {}
@@ -36,7 +39,7 @@ class Connections:
         await asyncio.gather(*pending, return_exceptions=True)
         open_ = [opening.result() for opening in opened.values() if not _has_ended(opening)]
         for connection in (*open_, *self.leaving):
-            self._close_soon(connection)
+            self.close_soon(connection)
         self.leaving.clear()
         await asyncio.gather(*self._closing, return_exceptions=True)
 
@@ -68,6 +71,7 @@ class Connections:
             url,
             on_pushed=lambda pushed: self._on_pushed(url, pushed),
             credentials=self._credentials,
+            watches_leader=self._watches_leader,
         )
         return self._ready[url]
 
@@ -81,8 +85,11 @@ class Connections:
         self._on_leaving(url)
 
     def _retire(self, url: str) -> None:
-        connection = self._opened.pop(url).result()
         self._ready.pop(url, None)
+        self.phase_out(self._opened.pop(url).result())
+
+    def phase_out(self, connection: Connection) -> None:
+        """Close a connection that gets no more calls, once its calls are answered."""
         self.leaving = {one for one in self.leaving if not one.closed.is_set()} | {connection}
         self.close_if_idle(connection)
 
@@ -93,9 +100,10 @@ class Connections:
         """
         if connection in self.leaving and (connection.is_idle or connection.closed.is_set()):
             self.leaving.discard(connection)
-            self._close_soon(connection)
+            self.close_soon(connection)
 
-    def _close_soon(self, connection: Connection) -> None:
+    def close_soon(self, connection: Connection) -> None:
+        """Close a connection in the background. Its calls lose their answers."""
         closing = connection.start_closing()
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)

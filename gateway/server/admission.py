@@ -77,6 +77,11 @@ class ConnectionLimit:
         else:
             self._accepted -= 1
 
+    @property
+    def has_room(self) -> bool:
+        """Whether to attract more clients. Half of the limit is kept for those without a choice."""
+        return 2 * self._accepted <= self.connections_max
+
     def is_surplus(self, request: web.Request) -> bool:
         """Whether *request* came on a connection beyond the limit."""
         return request.protocol in self._surplus

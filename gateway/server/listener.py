@@ -50,6 +50,11 @@ def arriving(request: web.Request) -> Iterator[Arriving]:
         counted.end()
 
 
+def has_room(request: web.Request) -> bool:
+    """`ConnectionLimit.has_room` of the server that got *request*."""
+    return _connection_of(request).limit.has_room
+
+
 def can_upgrade(request: web.Request, socket: web.WebSocketResponse) -> bool:
     """Whether *request* is a valid handshake for *socket*, with headers that can be decoded."""
     try:

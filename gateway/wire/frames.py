@@ -6,6 +6,7 @@ A message is one msgpack array of frames. Each frame is an array `[kind, …]`:
                        ["cancel", number]
     to the client      ["reply", number, status, value, index]
                        ["leased", [lease, …]]  ["orders", {…}]  ["gone", code]  ["leaving"]
+                       ["leader", {…}]
 
 Nodes with an earlier subprotocol refuse some newer calls and fields: see `client/older_nodes.py`.
 """
@@ -25,6 +26,7 @@ PATH = "/connect"
 PROTOCOL = "quorate.1"  # The WebSocket's subprotocol.
 NEWEST_PROTOCOL = "quorate.1.2"
 PROTOCOLS = (NEWEST_PROTOCOL, "quorate.1.1", PROTOCOL)  # In order of preference.
+WATCH_LEADER = "Quorate-Watch-Leader"  # A handshake with this header asks for `leader` frames.
 # The content of the pongs that a node sends while a large message is still on its way, to the node
 # or to the client. Clients accept pongs without a ping (RFC 6455, §5.5.3).
 ARRIVING = b"arriving"
@@ -90,6 +92,24 @@ class Pushed(NamedTuple):
 
     kind: str
     content: Any
+
+
+class Leadership(Struct):
+    """The content of a `leader` frame: whom the node knows as leader."""
+
+    cluster_id: str
+    node_id: str
+    term: int
+    leader: str | None
+    has_room: bool  # False if this client should rather stay with another node.
+
+
+def read_leadership(content: object) -> Leadership:
+    """Check the content of a `leader` frame. Raises `Misframed` if it is invalid."""
+    try:
+        return msgspec.convert(content, Leadership)
+    except msgspec.ValidationError as error:
+        raise Misframed(_PROTOCOL_ERROR, f"invalid leader frame: {error}") from None
 
 
 def not_binary() -> Misframed:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
 from quorate.cluster.errors import QuorateError
 from quorate.gateway.client.connection import Answer, Connection, Unreachable
 from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.leader_search import LeaderSearch, changed, leads
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.urls import without_password
 from quorate.gateway.wire.frames import Pushed
@@ -24,6 +25,7 @@ from quorate.node.worker.actions import Ask, Object, OnAnswer
 from quorate.node.worker.held_leases import FAILURES_MAX
 
 PAUSE_SECONDS = 0.5  # Each node is tried at most once in this time, to avoid a busy loop.
+MOVE_SECONDS = 0.5  # Workers move to a new leader after one to three times this, not all at once.
 _NOT_SERIALIZABLE = 422
 _FAILED = 500
 _NO_ANSWER = 503
@@ -55,6 +57,7 @@ class WorkerConnection:
     """Keeps one connection open.
 
     To spread the workers over the nodes, a hash of the worker's name selects the first node to try.
+    From there, the worker moves to the leader if it can (`leader_search.py`).
     """
 
     def __init__(
@@ -68,7 +71,9 @@ class WorkerConnection:
         first = zlib.crc32(name.encode()) % len(urls)
         self._nodes = Rotation((*urls[first:], *urls[:first]))
         self._listener = listener
-        self._credentials = credentials
+        self._open = partial(Connection.open, credentials=credentials, watches_leader=len(urls) > 1)
+        self._search = LeaderSearch(urls, self._open)
+        self._move_seconds = MOVE_SECONDS * (1 + zlib.crc32(name.encode()) % 100 / 50)
         self._connection: Connection | None = None
         self._leaving = asyncio.Event()
         self._postponed: dict[RepeatedCall, None] = {}  # They wait for the next connection.
@@ -78,7 +83,7 @@ class WorkerConnection:
     @property
     def url(self) -> str:
         """The URL of the connected node, or of the next one to try."""
-        return self._nodes.first
+        return self._nodes.first if self._connection is None else self._connection.url
 
     async def run(self) -> None:
         """Stay connected until cancelled."""
@@ -116,40 +121,80 @@ class WorkerConnection:
             self._leaving.set()
 
     async def _connect_once(self) -> None:
-        """Connect to the next node and stay until either side ends the connection."""
+        """Connect to the next node, and use it or its leader until the node fails."""
         try:
-            connection = await Connection.open(
-                self.url, on_pushed=self._listener.on_pushed, credentials=self._credentials
-            )
+            home = await self._open(self.url)
         except Unreachable as error:
             self._rarely.warn("trying another node", error)
             return
+        spare: list[Connection] = []
+        try:
+            while True:
+                await self._use(home, partial(self._prepare_move, home, spare))
+                if len(spare) < 2:
+                    return
+                leader, home = spare.pop(0), spare[0]
+                await self._use(leader, partial(_until_replaced, leader, home))
+                if home.leadership is None:
+                    return
+                spare.clear()
+        finally:
+            for connection in spare:
+                self._close_soon(connection)
+
+    async def _prepare_move(self, home: Connection, spare: list[Connection]) -> None:
+        """Add a connection to the leader to *spare*, and a new one to the home node.
+
+        The present one cannot be kept, because the node pushes tasks on it until it is closed.
+        """
+        clock = asyncio.get_running_loop()
+        while True:
+            due_at = self._search.due_at(home)
+            if due_at is None or due_at > clock.time():
+                seconds = None if due_at is None else due_at - clock.time()
+                await asyncio.wait((changed(home),), timeout=seconds)
+                continue
+            await asyncio.sleep(self._move_seconds)
+            if self._search.due_at(home) is not None and (leader := await self._search.run(home)):
+                spare.append(leader)
+                await self._search.connect(home.url, spare)
+                if len(spare) == 2 and leads(*spare):
+                    return
+                while spare:
+                    self._close_soon(spare.pop())
+
+    async def _use(
+        self, connection: Connection, until: Callable[[], Coroutine[Any, Any, None]]
+    ) -> None:
+        """Work over *connection* until either side ends it, or *until* returns."""
         self._leaving.clear()
         self._connection = connection
+        connection.on_pushed = self._listener.on_pushed
+        waits = (connection.closed.wait, self._leaving.wait, until)
+        ends = [asyncio.create_task(wait()) for wait in waits]
         try:
-            self._listener.on_open(self.url)
+            self._listener.on_open(connection.url)
             postponed, self._postponed = self._postponed, {}
             for call in postponed:
                 call.send()
-            await self._stay(connection)
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            if connection.closed.is_set():
+                node = without_password(connection.url)
+                self._rarely.warn(f"lost the connection to {node}", connection.close_reason)
         finally:
             self._connection = None
+            connection.on_pushed = lambda _pushed: None
             self._listener.on_closed()
-            # Close in the background: an unresponsive node must not delay the next connection.
-            closing = asyncio.create_task(connection.close())
-            self._closing.add(closing)
-            closing.add_done_callback(self._closing.discard)
-
-    async def _stay(self, connection: Connection) -> None:
-        ends = [asyncio.create_task(event.wait()) for event in (connection.closed, self._leaving)]
-        try:
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        finally:
+            self._close_soon(connection)
             for end in ends:
                 end.cancel()
-        if connection.closed.is_set():
-            node = without_password(connection.url)
-            self._rarely.warn(f"lost the connection to {node}", connection.close_reason)
+            await asyncio.wait(ends)
+
+    def _close_soon(self, connection: Connection) -> None:
+        """Close in the background: an unresponsive node must not delay the next connection."""
+        closing = asyncio.create_task(connection.close())
+        self._closing.add(closing)
+        closing.add_done_callback(self._closing.discard)
 
     def _ask(self, connection: Connection, ask: Ask) -> None:
         try:
@@ -169,6 +214,11 @@ class WorkerConnection:
             assert isinstance(error, QuorateError), "a connection raises only QuorateError"
             status, value = _NO_ANSWER, {"detail": str(error)}
         self._listener.on_answer(ask, status, value)
+
+
+async def _until_replaced(leader: Connection, home: Connection) -> None:
+    while leads(leader, home):
+        await changed(leader, home)
 
 
 class RepeatedCall:

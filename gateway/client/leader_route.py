@@ -1,0 +1,126 @@
+"""Sends a client's frequent writes straight to the leader (`leader_search.py`).
+
+Reads, long polls and topics stay with the client's home node. So do writes that could not be
+repeated if the leader failed: a follower completes them with the next leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextvars import Context
+from functools import partial
+
+from quorate.gateway.client.connection import Connection
+from quorate.gateway.client.credentials import Credentials
+from quorate.gateway.client.leader_search import LeaderSearch, leads
+from quorate.gateway.client.pool import Connections
+from quorate.gateway.client.repeatable_calls import retry_safety_of
+
+WRITES = frozenset({"submit", "submit_batch", "signal", "put_key", "delete_key"})
+WRITES_MIN = 3  # A program that writes less often would not gain from a search.
+# How long a call waits for the search that it starts. Its program may stop the event loop next.
+SEARCH_SECONDS = 0.1
+# A replaced leader that has not noticed it after this time hangs, or is cut off.
+REPLACED_SECONDS = 0.2
+ORDER_SECONDS = 1.0  # How long writes wait for those on the previous connection.
+
+
+class LeaderRoute:
+    """Chooses the connection for each write of one event loop."""
+
+    def __init__(self, urls: tuple[str, ...], pool: Connections, credentials: Credentials) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._pool = pool
+        connect = partial(Connection.open, credentials=credentials, watches_leader=True)
+        self._search = LeaderSearch(urls, connect)
+        self._searching: asyncio.Task[None] | None = None
+        self._leader: Connection | None = None
+        self._writes = self._in_flight = 0
+        self._held: list[asyncio.Future[None]] | None = None  # Not None during a change of route.
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def begin(self, home: Connection, name: str, body: Mapping[str, object]) -> Connection:
+        """Return the connection for a write. Call `end` after the attempt."""
+        if self._held is not None:
+            self._held.append(turn := self._loop.create_future())
+            await turn
+        self._in_flight += 1
+        if self._leader is None or not (body.get("id") or retry_safety_of(name).allows(body)):
+            return home
+        return self._leader
+
+    def end(self) -> None:
+        """Record that an attempt has ended."""
+        self._in_flight -= 1
+        if not self._in_flight and self._timer is not None:
+            self._release()
+
+    async def succeeded_at(self, home: Connection) -> None:
+        """Search for the leader if that is due."""
+        self._writes += 1
+        if self._leader or self._searching or self._writes < WRITES_MIN:
+            return
+        due_at = self._search.due_at(home)
+        if due_at is not None and due_at <= self._loop.time():
+            self._searching = asyncio.create_task(self._find(home), context=Context())
+            self._searching.add_done_callback(self._search_ended)
+            await asyncio.wait((self._searching,), timeout=SEARCH_SECONDS)
+
+    def avoid(self, connection: Connection | None) -> None:
+        """If *connection* is that to the leader, close it once its calls are answered."""
+        if connection is not None and connection is self._leader:
+            self._change_to(None)
+            self._pool.phase_out(connection)
+
+    def retire(self) -> None:
+        """Return to the home node."""
+        if self._searching is not None:
+            self._searching.cancel()
+        self.avoid(self._leader)
+
+    async def close(self) -> None:
+        """Like `retire`, and wait until the search has ended. The pool closes the connection."""
+        self.retire()
+        if self._searching is not None:
+            await asyncio.wait((self._searching,))
+
+    async def _find(self, home: Connection) -> None:
+        if home.leadership is not None and (found := await self._search.run(home)):
+            self._change_to(found)
+            found.on_change = home.on_change = partial(self._check, found, home)
+            self._check(found, home)
+
+    def _search_ended(self, _searching: asyncio.Task[None]) -> None:
+        self._searching = None
+
+    def _check(self, leader: Connection, home: Connection) -> None:
+        if leads(leader, home):
+            return
+        self.avoid(leader)
+        if home.leadership is not None and not leader.is_idle:
+            self._loop.call_later(REPLACED_SECONDS, self._close_if_unaware, leader)
+
+    def _close_if_unaware(self, former: Connection) -> None:
+        known = former.leadership
+        if known is not None and known.leader in (None, known.node_id):
+            self._pool.close_soon(former)
+
+    def _change_to(self, leader: Connection | None) -> None:
+        """Writes must not overtake earlier ones, which may have the same `key`."""
+        self._leader = leader
+        if self._in_flight and self._held is None:
+            self._held = []
+            self._timer = self._loop.call_later(ORDER_SECONDS, self._release)
+
+    def _release(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        held, self._held = self._held, None
+        if held:
+            for turn in held:
+                if not turn.done():
+                    turn.set_result(None)
+            self._held = []  # Newer writes wait until these have been sent.
+            self._loop.call_soon(self._release)

@@ -1,0 +1,99 @@
+"""Finds the leader among a client's addresses. A write saves a round trip there.
+
+A client or worker keeps its connection to the node that failover chose, its *home*, which reports
+each new leader. So it leaves a leader that hangs or is cut off as soon as another one is elected.
+
+Only the given addresses are tried, and the connection on which the leader has answered is kept. An
+address may therefore belong to a proxy or a load balancer. Nodes up to 0.2.0 report no leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+
+from quorate.gateway.client.connection import OPEN_SECONDS, Connection, Unreachable
+
+PAUSE_SECONDS_MIN = 1.0  # Between two searches for the same leader. It doubles each time.
+PAUSE_SECONDS_MAX = 300.0
+
+
+class LeaderSearch:
+    """Searches, and says when to search again."""
+
+    def __init__(
+        self, urls: Sequence[str], connect: Callable[[str], Awaitable[Connection]]
+    ) -> None:
+        self._urls = urls
+        self._connect = connect
+        self._term = -1  # Of the last search.
+        self._pause_seconds = self._next_at = 0.0
+
+    def due_at(self, home: Connection) -> float | None:
+        """The loop time of the next search: 0 for a new leader, None if there is none to find."""
+        known = home.leadership
+        if known is None or known.leader in (None, known.node_id):
+            return None
+        return self._next_at if known.term == self._term else 0.0
+
+    async def run(self, home: Connection) -> Connection | None:
+        """Return a new connection to the leader, if it can be reached and has room."""
+        assert home.leadership is not None, "the search must be due"
+        if home.leadership.term != self._term:
+            self._term, self._pause_seconds = home.leadership.term, PAUSE_SECONDS_MIN
+        self._next_at = asyncio.get_running_loop().time() + self._pause_seconds
+        self._pause_seconds = min(2 * self._pause_seconds, PAUSE_SECONDS_MAX)
+        opened: list[Connection] = []
+        found = None
+        asking = {
+            asyncio.create_task(self.connect(url, opened)) for url in {*self._urls} - {home.url}
+        }
+        try:
+            while asking and found is None:
+                _, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
+                found = next((each for each in opened if leads(each, home)), None)
+        finally:
+            for task in asking:
+                task.cancel()
+            await _ended(asking, [each for each in opened if each is not found], found)
+        return found
+
+    async def connect(self, url: str, opened: list[Connection]) -> None:
+        """Add a new connection to *opened*, if possible, and wait for its first report."""
+        with suppress(Unreachable):
+            connection = await self._connect(url)
+            opened.append(connection)
+            if connection.knows_steps:
+                await asyncio.wait((changed(connection),), timeout=OPEN_SECONDS)
+
+
+def leads(connection: Connection, home: Connection) -> bool:
+    """Whether the node of *connection* offers itself as leader, and *home* knows no newer one."""
+    own, known = connection.leadership, home.leadership
+    if own is None or known is None or own.leader != own.node_id or not own.has_room:
+        return False
+    is_same_cluster = known.cluster_id in ("", own.cluster_id)
+    return is_same_cluster and (known.leader is None or known.term <= own.term)
+
+
+def changed(*connections: Connection) -> asyncio.Future[None]:
+    """A future for the next change of `leadership` on any of the connections, or its end."""
+    change: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    for connection in connections:
+        connection.on_change = lambda: None if change.done() else change.set_result(None)
+    return change
+
+
+async def _ended(
+    asking: set[asyncio.Task[None]], others: list[Connection], found: Connection | None
+) -> None:
+    """Clean up after a search. If that is cancelled, nobody gets *found*, so close it too."""
+    ending = asyncio.gather(*asking, *(each.close() for each in others), return_exceptions=True)
+    try:
+        await asyncio.shield(ending)
+    except asyncio.CancelledError:
+        if found is not None:
+            await found.close()
+        await ending
+        raise
