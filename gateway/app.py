@@ -18,6 +18,8 @@ from quorate.cluster.replica import Replica
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.permits import acting_with
 from quorate.gateway.access.roles import ALL, Roles
+from quorate.gateway.http_submissions import ROUTE as GROUPED_ROUTE
+from quorate.gateway.http_submissions import HttpSubmissions
 from quorate.gateway.pages import docs
 from quorate.gateway.pages.catalogue import STREAMS
 from quorate.gateway.pages.dashboard import add_dashboard
@@ -25,9 +27,9 @@ from quorate.gateway.pages.reports import add_reports
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.schema.resource import StreamHandler
+from quorate.gateway.schema.resource import Route, StreamHandler
 from quorate.gateway.server.bodies import BODY_BYTES_MAX
-from quorate.gateway.server.calls import Handler, exchange, header_of, weight
+from quorate.gateway.server.calls import exchange, header_of, weight
 from quorate.gateway.server.listener import EDGE, Edge, HttpHandler, answer_problems
 from quorate.gateway.server.measurements import NO_ROUTE, Measures
 from quorate.gateway.server.member_views import url_of
@@ -50,6 +52,7 @@ class _State:
     authenticator: Authenticator
     measures: Measures = field(default_factory=Measures)
     service: Service | None = None
+    submissions: HttpSubmissions | None = None
     running: tuple[asyncio.Task[None], ...] = ()  # The background tasks.
 
 
@@ -85,7 +88,7 @@ def create_app(
     )
     for route in ROUTES:
         path = _without_words(route.path)
-        handler = _bound(route.handler, route.roles)
+        handler = _bound(route)
         if route.events is not None:
             handler = _negotiated(handler, _streamed(route.events, route.roles))
         app.router.add_route(route.method, path, handler)
@@ -119,6 +122,8 @@ def open_app(app: web.Application, replica: Replica, *, backups: BackupAge | Non
         backups=backups,
     )
     state.service = service
+    state.submissions = HttpSubmissions(service)
+    service.peers.add(state.submissions)
     state.running = (
         asyncio.create_task(service.notifier.run(replica)),
         asyncio.create_task(service.readiness.run()),
@@ -150,16 +155,21 @@ def _without_words(path: str) -> str:
     return f"{prefix}{{{name}{pattern}}}{suffix}" if name else path
 
 
-def _bound(handler: Handler, roles: Roles) -> HttpHandler:
+def _bound(route: Route) -> HttpHandler:
     async def answer(request: web.Request) -> web.StreamResponse:
-        service = request.app[_STATE].service
+        state = request.app[_STATE]
+        service = state.service
         if service is None or service.is_stopping:
             return _while_closed(request, service)
-        permit = service.authenticator.admit(request, roles)
+        permit = service.authenticator.admit(request, route.roles)
         if permit is None:
-            return await exchange(request, handler, service)
-        with acting_with(permit):
-            return await exchange(request, handler, service)
+            response = await exchange(request, route.handler, service)
+        else:
+            with acting_with(permit):
+                response = await exchange(request, route.handler, service)
+        if route is GROUPED_ROUTE and state.submissions is not None:
+            state.submissions.invite(request, permit)
+        return response
 
     return answer
 

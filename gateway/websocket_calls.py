@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 
+from quorate.cluster.state_machine.tasks.submissions import SUBMIT_EACH_FROM
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.resources import step_groups, submit_groups
 from quorate.gateway.resources.catalogue import CALLS
 from quorate.gateway.schema import bulk, problems
+from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.calls import CONTENT_BYTES_MAX, FrameCall, Handler, answer
 from quorate.gateway.server.measurements import OTHER
@@ -27,9 +29,9 @@ from quorate.gateway.wire.send_buffer import Outbox
 
 CALLS_MAX = 1_000  # Maximum number of unanswered calls on one connection.
 SPLIT_BYTES_MAX = 256 << 10  # Longer messages are split into their frames on a thread.
+PART_BYTES_MAX = 2 * INLINE_BYTES_MAX  # The most that is decoded and grouped together.
 STOPPING = "the node is stopping: use another node"
 
-_INDEX = "Quorate-Applied-Index"
 _MSGPACK = Format.MSGPACK
 _TOO_MANY = Problem(
     "overloaded", f"this connection has {CALLS_MAX:,} calls in flight, which is the limit"
@@ -76,23 +78,25 @@ class CallsInFlight:
             Misframed: the message breaks the protocol.
         """
         if len(message) <= INLINE_BYTES_MAX:
-            for name, calls in groupby(frames.read_calls(message), _group_of):
-                if name and submit_groups.is_enabled(self._service):
-                    self._begin_group(name, calls)
-                else:
-                    for called in calls:
-                        self._begin(called)
+            self._take_small(message)
             return
         is_short = len(message) <= SPLIT_BYTES_MAX
-        for frame in (
-            frames.split(message) if is_short else await run_on_thread(frames.split, message)
-        ):
-            await self._take_frame(frame)
+        split = frames.split(message) if is_short else await run_on_thread(frames.split, message)
+        for part in _parts(split):
+            if len(part[0]) > INLINE_BYTES_MAX:
+                await self._take_large(part[0])
+            else:
+                self._take_small(frames.message_of(part))
 
-    async def _take_frame(self, frame: bytes) -> None:
-        if len(frame) <= INLINE_BYTES_MAX:
-            self._begin(frames.read_call(frame))
-            return
+    def _take_small(self, message: bytes) -> None:
+        for name, calls in groupby(frames.read_calls(message), _group_of):
+            if name and self._service.rules >= SUBMIT_EACH_FROM:
+                self._begin_group(name, calls)
+            else:
+                for called in calls:
+                    self._begin(called)
+
+    async def _take_large(self, frame: bytes) -> None:
         number = frames.call_number(frame)
         try:
             if len(frame) > CONTENT_BYTES_MAX:  # A large frame may have too many values.
@@ -192,7 +196,7 @@ class CallsInFlight:
             if len(value) > FRAME_BYTES_MAX:
                 self._reply_problem(number, _too_large(value))
                 return
-            index = int(reply.headers.get(_INDEX, 0))
+            index = int(reply.headers.get(INDEX, 0))
             outbox.put(frames.packed_reply(number, reply.status, value, index))
         except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
             with attached(called.extras):  # Adds the trace ids to the log line.
@@ -212,8 +216,23 @@ class CallsInFlight:
         self._service.measures.problem(problem.code)
         value = frames.packed(problem.body())
         self._outbox.put(
-            frames.packed_reply(number, problem.status, value, int(problem.headers.get(_INDEX, 0)))
+            frames.packed_reply(number, problem.status, value, int(problem.headers.get(INDEX, 0)))
         )
+
+
+def _parts(split: list[bytes]) -> Iterator[list[bytes]]:
+    """Yield each large frame alone, and the others in runs that can be decoded in one call."""
+    part: list[bytes] = []
+    room = 0
+    for frame in split:
+        size = len(frame) if len(frame) <= INLINE_BYTES_MAX else PART_BYTES_MAX
+        if size > room:
+            if part:
+                yield part
+            part, room = [], PART_BYTES_MAX
+        part.append(frame)
+        room -= size
+    yield part
 
 
 def _group_of(frame: ClientFrame) -> str | None:

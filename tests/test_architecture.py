@@ -48,7 +48,9 @@ SEAMS = {
     "pysyncobj": {"cluster/raft/pysyncobj_adapter.py"},
     "docker": {"chaos/targets/engine.py"},
     "pydantic": {"gateway/wire/pydantic_types.py"},
-    "opentelemetry": {f"gateway/tracing/{name}.py" for name in ("export", "provider", "spans")},
+    "opentelemetry": {
+        f"gateway/tracing/{name}.py" for name in ("export", "provider", "sampling", "spans")
+    },
     "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
     "celery": set(),  # Likewise `quorate.celery`.
@@ -84,6 +86,7 @@ SEAMS_OF_TIME = {
 SEAMS_OF_RANDOMNESS = {
     "cluster/host.py": "election timeouts and incarnations are random",
     "gateway/client/sendable.py": "names the types for type checkers",
+    "gateway/tracing/sampling.py": "the ids of traces",
     "gateway/wire/ids.py": "the ids of tasks, workers and requests",
 }
 

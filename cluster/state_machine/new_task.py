@@ -244,6 +244,9 @@ class Extras(NamedTuple):
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> Extras:
         """Build the extras from unpacked *values*."""
+        if len(values) == EXTRAS_FIELDS_V3 and values[_UNIQUE] is None:
+            usual: Extras = _new(cls, values + NO_NEWER_EXTRAS)
+            return usual
         if len(values) <= _UNIQUE or values[_UNIQUE] is None:
             return cls(*values)
         digest, among, *others = values[_UNIQUE]
@@ -260,6 +263,7 @@ _EXTRAS_FIELDS: Final[int] = 3  # The number of leading `Extras` fields that eve
 EXTRAS_FIELDS_V3: Final[int] = 5  # The number of those that state machine version 3 has.
 # A repeated submission may have another origin, but must be equal in all fields after it.
 EXTRAS_COMPARED_FROM: Final[int] = Extras._fields.index("origin") + 1
+NO_NEWER_EXTRAS: Final[tuple[Any, ...]] = NO_EXTRAS[EXTRAS_FIELDS_V3:]
 _LATER_EXTRAS: Final = NO_EXTRAS[_EXTRAS_FIELDS:]
 
 
@@ -269,6 +273,8 @@ def values_of_extras(extras: Extras | None) -> tuple[Any, ...] | None:
         return None
     if extras[_EXTRAS_FIELDS:] == _LATER_EXTRAS:
         return extras[:_EXTRAS_FIELDS]
+    if extras[EXTRAS_FIELDS_V3:] == NO_NEWER_EXTRAS:
+        return extras[:EXTRAS_FIELDS_V3]
     return without_defaults(extras, NO_EXTRAS, keep=EXTRAS_FIELDS_V3)
 
 

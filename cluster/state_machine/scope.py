@@ -34,6 +34,12 @@ class UsesTask(NamedTuple):
     task_id: str
 
 
+class UsesTasks(NamedTuple):
+    """Like a `UsesTask` for each id, but quicker to check."""
+
+    task_ids: list[str]
+
+
 class UsesWorker(NamedTuple):
     """The token must see this worker. A hidden worker is reported as unknown."""
 
@@ -75,6 +81,7 @@ ScopeItem = (
     AllQueues
     | UsesQueue
     | UsesTask
+    | UsesTasks
     | UsesWorker
     | UsesRecord
     | ChoosesName

@@ -21,7 +21,13 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Answered, Consistency
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
-from quorate.cluster.state_machine.new_task import NewTask, Notify, TaskSpec, replaceable_values
+from quorate.cluster.state_machine.new_task import (
+    DEFAULT_NAMESPACE,
+    NewTask,
+    Notify,
+    TaskSpec,
+    replaceable_values,
+)
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.type_options import QUEUE_LEFT_OUT
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
@@ -34,6 +40,7 @@ from quorate.cluster.state_machine.scope import (
     UsesQueue,
     UsesRecord,
     UsesTask,
+    UsesTasks,
     UsesWorker,
 )
 from quorate.cluster.state_machine.searches.queries import GetStatus
@@ -71,10 +78,11 @@ async def allowed(replica: Replica, caller: Caller, command: Command[R]) -> Comm
         if isinstance(item, AddsTasks):
             # A child is never submitted twice, and inherits options that it has left out.
             settle = _with_queues if isinstance(command, AddSteps) else _with_all_options
-            given = dict.fromkeys(new.spec for new in item.tasks)
-            specs = {spec: settle(replica, caller, spec) for spec in given}
-            tasks = tuple([new._replace(spec=specs[new.spec]) for new in item.tasks])
-            limited = replace(limited, tasks=tasks)
+            given = {id(new.spec): new.spec for new in item.tasks}  # Hashing a spec is slow.
+            specs = {key: settle(replica, caller, spec) for key, spec in given.items()}
+            if specs != given:
+                tasks = [new._replace(spec=specs[id(new.spec)]) for new in item.tasks]
+                limited = replace(limited, tasks=tuple(tasks))
         elif isinstance(item, AddsTasksLater):
             limited = item.with_spec(_with_queues(replica, caller, item.spec))
         else:
@@ -143,6 +151,8 @@ async def _check(replica: Replica, caller: Caller, item: ScopeItem) -> None:
             caller.check_queue(queue, advice=advice)
         case UsesTask(task_id):
             await check_task(replica, caller, task_id)
+        case UsesTasks(task_ids):
+            await _check_tasks(replica, caller, task_ids)
         case UsesWorker(worker_id):
             await check_worker(replica, caller, worker_id)
         case UsesRecord(query, unknown):
@@ -167,6 +177,16 @@ async def check_task(replica: Replica, caller: Caller, task_id: str) -> None:
     task = await _find(replica, GetStatus(task_id))
     if task is None or not caller.may_use(task.queue):
         raise unknown_task(task_id)
+
+
+async def _check_tasks(replica: Replica, caller: Caller, task_ids: list[str]) -> None:
+    visible: set[str] = set()
+    for task_id in task_ids:
+        task = replica.machine.state.task(DEFAULT_NAMESPACE, task_id)
+        if task is not None and (task.spec.queue in visible or caller.may_use(task.spec.queue)):
+            visible.add(task.spec.queue)
+        else:
+            await check_task(replica, caller, task_id)
 
 
 async def check_worker(replica: Replica, caller: Caller, worker_id: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from quorate.cluster.state_machine.commands import Command, Signed
 from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.new_task import NO_EXTRAS
+from quorate.cluster.state_machine.new_task import NO_EXTRAS, Extras, NewTask
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.tasks.duplicates import SCOPES_FROM
@@ -16,6 +16,9 @@ from quorate.cluster.state_machine.workflows.commands import AddSteps
 from quorate.gateway.access.callers import Caller
 
 R = TypeVar("R")
+
+_EXTRAS = NewTask._fields.index("extras")
+_SUBMITTED_BY = Extras._fields.index("submitted_by")
 
 
 def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
@@ -34,8 +37,17 @@ def signed(command: Command[R], caller: Caller, *, rules: int) -> Command[R]:
 
 def _signed_tasks(command: Any, name: str, visible: Patterns) -> Command[Any]:
     tasks = [
-        new._replace(extras=(new.extras or NO_EXTRAS)._replace(submitted_by=name))
+        new if new.extras and new.extras.submitted_by == name else _signed_task(new, name)
         for new in command.tasks
     ]
     with_names: Command[Any] = replace(command, tasks=tuple(tasks), visible=visible)
     return with_names
+
+
+def _signed_task(new: NewTask, name: str) -> NewTask:
+    """This is three times as fast as `_replace`."""
+    extras: list[object] = [*(new.extras or NO_EXTRAS)]
+    values: list[object] = [*new]
+    extras[_SUBMITTED_BY] = name
+    values[_EXTRAS] = tuple.__new__(Extras, extras)
+    return tuple.__new__(NewTask, values)

@@ -186,10 +186,11 @@ class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics,
         except TypeError:
             check_data(outgoing.submissions)
             raise
-        task_ids = answer.value["task_ids"]
+        pairs = zip(answer.value["task_ids"], outgoing.submissions, strict=True)
+        duplicates = frozenset(answer.value.get("duplicates", ()))
         return [
-            Handle(self, task_id, submission.returns, answer.index)
-            for task_id, submission in zip(task_ids, outgoing.submissions, strict=True)
+            Handle(self, task_id, submission.returns, answer.index, place in duplicates)
+            for place, (task_id, submission) in enumerate(pairs)
         ]
 
 

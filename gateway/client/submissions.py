@@ -98,8 +98,13 @@ class SubmitOptions(TaskOptions, total=False):
     on_dependency: Literal["cancel", "run"]  # What happens if one of them does not complete.
 
 
+_SENT_AS_GIVEN = frozenset({"id", "idempotency_key", "key", "meta", "priority", "queue", "tenant"})
+
+
 def requested(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return *options* as fields of a request, with seconds and with names of declarations."""
+    if _SENT_AS_GIVEN.issuperset(options) and type(options.get("queue")) is not Queue:
+        return {**options}
     plain = {name: in_seconds(value) for name, value in options.items()}
     if isinstance(plain.get("backoff"), dict):
         plain["backoff"] = requested(plain["backoff"])

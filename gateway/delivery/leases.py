@@ -13,11 +13,10 @@ from quorate.gateway.schema.response_sizes import (
     AROUND_BYTES_MAX,
     HEADER_BYTES_MAX,
     fitting_count,
-    map_bytes_max,
     text_bytes_max,
 )
 from quorate.gateway.schema.responses import Count, Id, LargeSize, LeaseToken, Seconds, Time, stored
-from quorate.gateway.wire.encoding import Stored
+from quorate.gateway.wire.encoding import Stored, pack
 
 
 class LeasedTask(TypedDict):
@@ -96,10 +95,8 @@ def shown_lease(given: Lease) -> LeasedTask:
 
 def _lease_bytes_max(lease: Lease) -> int:
     size = AROUND_BYTES_MAX + text_bytes_max(lease.type) + len(lease.payload)
-    if lease.meta:
-        size += map_bytes_max(lease.meta)
-    if lease.tenant or lease.key:
-        size += text_bytes_max(lease.tenant or "") + text_bytes_max(lease.key or "")
+    if lease.meta or lease.tenant or lease.key:
+        size += len(pack((lease.meta, lease.tenant, lease.key)))
     if lease.progress:
         size += len(lease.progress)
     if lease.steps is not None:

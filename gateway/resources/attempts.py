@@ -249,7 +249,7 @@ async def complete(call: Call, task_id: str, given: tuple[_Value, bool]) -> Repl
     committed = await call.service.propose(command)
     reply = settled(committed)
     if committed.reply.is_duplicate:
-        view = await task_after(call, committed.index, task_id)
+        view = await task_after(call.service, committed.index, task_id)
         reply.value["result"] = view and stored(
             view.result, view.result_content_type, view.result_bytes
         )

@@ -80,7 +80,7 @@ async def save(service: Service, calls: Sequence[Called], roles: Roles) -> dict[
 
 
 def _command(call: Called) -> AddSteps | None:
-    """None for an invalid call. No result is too large, because only small messages have groups."""
+    """None for an invalid call. No result is too large, because only small frames are grouped."""
     try:
         saving = msgspec.convert(call.members, _Saving)
         (step,) = saving.steps

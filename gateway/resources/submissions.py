@@ -81,6 +81,7 @@ _OWN_CHECKS[UPLOAD.name] = UPLOAD.check.read
 _FIELDS_MAX = len(SUBMISSION.fields)
 _LEFT_OUT = TaskSpec._fields.index("left_out")
 _TRACEPARENT = Extras._fields.index("traceparent")
+_SUBMITTED_BY = Extras._fields.index("submitted_by")
 
 _new = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 
@@ -111,7 +112,7 @@ class _Template:
         self.in_extras = [(each.name, each.place) for each in own if each.record is Extras]
 
     def task(
-        self, own: dict[str, Any], data: object, key: str | None, trace: str | None
+        self, own: dict[str, Any], data: object, key: str | None, trace: str | None, by: str | None
     ) -> NewTask:
         """Build a task. The caller must check the size of the payload.
 
@@ -124,16 +125,16 @@ class _Template:
             check_null(DATA.name, data)
             payload = own[UPLOAD.name]
             _, data = read_ticket(payload)  # Its digest stands for the data in comparisons.
-        if self.is_plain and key is None and trace is None:
+        if self.is_plain and key is None and trace is None and by is None:
             return _new(NewTask, (task_id, payload, spec, 0, None, None, None))
         for name, place in self.in_spec:
             spec = _with_value(spec, place, own[name])
         extras = None
-        if self.in_extras or trace is not None:
+        if self.in_extras or trace is not None or by is not None:
             if "unique" in own:
                 own = own | {"unique": _unique_of(own, spec.type, data)}
             values: list[Any] = [*NO_EXTRAS]
-            values[_TRACEPARENT] = trace
+            values[_TRACEPARENT], values[_SUBMITTED_BY] = trace, by
             for name, place in self.in_extras:
                 values[place] = own[name]
             extras = _new(Extras, values)
@@ -157,17 +158,21 @@ def new_task(
     written_in: Format,
     *,
     rules: int = 0,
+    trace: str | None = None,
+    by: str | None = None,
 ) -> NewTask:
     """The task that a submission describes, with defaults filled in.
 
-    *rules* is the state machine version that the cluster currently uses.
+    *rules* is the state machine version that the cluster currently uses. *trace* replaces the trace
+    context in *headers*. With the token's name in *by*, signing need not copy the task.
 
     Raises:
         Problem: 422 naming each invalid field, or 413 if the data is too large.
     """
     key = _key_of(body, headers[HEADER], rules) if HEADER in headers else None
-    trace = trace_context.read(headers, rules) if "traceparent" in headers else None
-    new = _read(body, key, trace, defaults, written_in, rules)
+    if trace is None and "traceparent" in headers:
+        trace = trace_context.read(headers, rules)
+    new = _read(body, key, trace, by, defaults, written_in, rules)
     if new is None:
         raise invalid([FieldError(*error) for error in SUBMISSION.read(body).errors])
     bounded(new.payload, "data")
@@ -213,7 +218,7 @@ def listed_tasks(
     tasks: list[NewTask] = []
     errors: list[FieldError] = []
     for place, item in items:
-        new = _read(item, None, trace, defaults, written_in, rules)
+        new = _read(item, None, trace, None, defaults, written_in, rules)
         if new is None:
             for name, message in SUBMISSION.read(item).errors:
                 errors.append(
@@ -239,7 +244,7 @@ def scheduled_task(
 ) -> NewTask:
     """Build a schedule's task from the fields in *members*. *where* is their path in the body."""
     template = _Template(members, defaults, written_in, rules)
-    new = template.task(members.values, members[DATA], None, None)
+    new = template.task(members.values, members[DATA], None, None, None)
     bounded(new.payload, where + "data")
     return new
 
@@ -273,6 +278,7 @@ def _read(
     body: object,
     key: str | None,
     trace: str | None,
+    by: str | None,
     defaults: SubmitDefaults,
     written_in: Format,
     rules: int,
@@ -306,7 +312,7 @@ def _read(
             _templates.clear()
         if len(packed) <= TEMPLATE_BYTES_MAX:
             _templates[packed, defaults, written_in, rules] = template
-    return template.task(own, body["data"], key, trace)
+    return template.task(own, body["data"], key, trace, by)
 
 
 def _spec_of(

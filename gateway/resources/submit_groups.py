@@ -1,15 +1,17 @@
-"""Commits the consecutive `submit` calls of one WebSocket message as one command.
+"""Commits independent submissions as one command, such as the calls of one WebSocket message.
 
-The calls then share an asyncio task, a proposal and a step of the state machine. Each call is still
-accepted or refused separately, and gets the reply that `tasks.submit` would give.
+They then share an asyncio task, a check of the token, a proposal and a step of the state machine.
+Each is still accepted or refused separately, and gets the reply that `tasks.submit` would give.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
-from quorate.cluster.results import Committed
+from msgspec import Struct
+
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.new_task import NewTask
 from quorate.cluster.state_machine.tasks.commands import SubmitEach, SubmittedTask
@@ -18,85 +20,126 @@ from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import Roles
 from quorate.gateway.resources import submissions
 from quorate.gateway.resources.task_options import ALL_OPTIONS_FROM, rules_needed
-from quorate.gateway.resources.task_responses import GONE
-from quorate.gateway.schema import problems
-from quorate.gateway.schema.outcomes import write_headers
+from quorate.gateway.resources.tasks import with_receipt
+from quorate.gateway.schema import problems, trace_context
+from quorate.gateway.schema.outcomes import INDEX, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
-from quorate.gateway.server.calls import Handler
+from quorate.gateway.server.calls import Handler, headers_of
 from quorate.gateway.server.service import Service
 from quorate.gateway.tracing.active import active
 from quorate.gateway.wire.encoding import Format, pack
-from quorate.gateway.wire.frames import Called, packed_reply
+from quorate.gateway.wire.frames import HEADERS, Called, packed_reply
+
+if TYPE_CHECKING:
+    from quorate.gateway.tracing.spans import Commit
 
 # The outcome of one call: its encoded reply, or an error. None means that the call must be run
 # again on its own, outside the group. A handler finishes the call there.
 Outcome = bytes | Problem | Handler | None
 
-_EXTRAS = {"prefer": MINIMAL}
 _MSGPACK = Format.MSGPACK
+_NO_HEADERS: Mapping[str, str] = {}
 
 _log = logging.getLogger(__name__)
 
 
-def is_enabled(service: Service) -> bool:
-    """Whether calls may be grouped.
+class Grouped(Struct):
+    """One submission of a group."""
 
-    They must run separately if tracing is on, if the caller's token is limited to some queues, or
-    if the cluster's state machine version is too old.
-    """
-    caller = current_caller()
-    is_limited = caller is not None and caller.is_limited
-    return not is_limited and active() is None and service.rules >= SUBMIT_EACH_FROM
+    body: object
+    headers: Mapping[str, str]
+    written_in: Format
+    # If it stays None, the submission has had no effect, and must be run on its own.
+    result: SubmittedTask | Problem | None = None
 
 
 def fits(call: Called) -> bool:
-    """Whether this `submit` call has no options other than `prefer: return=minimal`."""
-    return call.extras == _EXTRAS
+    """Whether this `submit` call has no options but `prefer: return=minimal` and its trace."""
+    return call.extras.get("prefer") == MINIMAL and HEADERS.issuperset(call.extras)
 
 
 async def submit(service: Service, calls: Sequence[Called], roles: Roles) -> dict[int, Outcome]:
     """Submit the tasks of *calls*, and return the outcome for each call number."""
+    group = [
+        Grouped(
+            call.members, headers_of(call.extras) if len(call.extras) > 1 else _NO_HEADERS, _MSGPACK
+        )
+        for call in calls
+    ]
+    index = int((await commit(service, group, roles)).get(INDEX, 0))
     outcomes: dict[int, Outcome] = {}
-    tasks: dict[int, NewTask] = {}
+    for call, each in zip(calls, group, strict=True):
+        if isinstance(result := each.result, SubmittedTask):
+            status, value = 200 if result.is_duplicate else 201, pack(with_receipt(result))
+            outcomes[call.number] = packed_reply(call.number, status, value, index)
+        else:
+            outcomes[call.number] = result
+    return outcomes
+
+
+async def commit(service: Service, group: Sequence[Grouped], roles: Roles) -> dict[str, str]:
+    """Set the results of one caller's submissions. Returns the headers of the write, if any."""
+    headers: dict[str, str] = {}
+    recorded: list[tuple[Grouped, Commit]] = []
     try:
         if (caller := current_caller()) is not None:
             caller.check_roles(roles)
         if not service.knows_rules:
             await service.learn_rules()
-        defaults, rules = service.defaults, service.rules
-        for call in calls:
-            try:
-                new = submissions.new_task(call.members, _EXTRAS, defaults, _MSGPACK, rules=rules)
-                if rules < ALL_OPTIONS_FROM and rules_needed((new,), rules):
-                    outcomes[call.number] = None
-                else:
-                    tasks[call.number] = new
-            except Problem as problem:
-                outcomes[call.number] = problem.with_traceback(None)
-        if tasks:
-            committed = await service.propose(SubmitEach(tuple(tasks.values())))
-            for number, reply in zip(tasks, committed.reply, strict=True):
-                outcomes[number] = _outcome(number, reply, committed)
+        if service.rules >= SUBMIT_EACH_FROM:
+            headers = await _propose(service, *_read(service, group, recorded))
+    except Problem:
+        pass  # The refusal may concern only one task, such as one for a forbidden queue.
     except Exception as error:  # noqa: BLE001 - The caller needs a reply to every call.
         failure = problems.of_failure(error, "call 'submit'", _log).with_traceback(None)
-        return {call.number: outcomes.get(call.number, failure) for call in calls}
-    return outcomes
+        for each in group:
+            each.result = each.result or failure
+    for each, span in recorded:
+        if isinstance(each.result, SubmittedTask):
+            span.describe(with_receipt(each.result), headers[INDEX])
+            span.end(None)
+        elif each.result is not None:
+            span.end(each.result)
+    return headers
 
 
-def _outcome(
-    number: int,
-    reply: SubmittedTask | Refused,
-    committed: Committed[tuple[SubmittedTask | Refused, ...]],
-) -> Outcome:
-    if isinstance(reply, Refused):
-        if reply.refusal is Refusal.ID_CONFLICT:
-            # The existing task with this id may have the same data in another encoding.
-            # `tasks.submit` checks for that.
-            return None
-        return problems.of_refusal(reply, write_headers(committed))
-    task_id, status, is_duplicate = reply
-    value = {"id": task_id, "status": status or GONE, "success": True, "task_id": task_id}
-    if is_duplicate:
-        value["duplicate"] = True
-    return packed_reply(number, 200 if is_duplicate else 201, pack(value), committed.index)
+def _read(
+    service: Service, group: Sequence[Grouped], recorded: list[tuple[Grouped, Commit]]
+) -> tuple[list[Grouped], list[NewTask]]:
+    """Return the valid submissions and their tasks. Their spans are added to *recorded*."""
+    defaults, rules, spans, caller = service.defaults, service.rules, active(), current_caller()
+    by = None if caller is None else caller.name
+    valid, tasks = [], []
+    for each in group:
+        headers = each.headers
+        trace = trace_context.read(headers, rules) if "traceparent" in headers else None
+        if spans is not None:
+            trace, span = spans.begin_commit(trace, service.node_id)
+            if span is not None:
+                recorded.append((each, span))
+        try:
+            new = submissions.new_task(
+                each.body, headers, defaults, each.written_in, rules=rules, trace=trace, by=by
+            )
+        except Problem as problem:
+            each.result = problem.with_traceback(None)
+            continue
+        if rules >= ALL_OPTIONS_FROM or not rules_needed((new,), rules):
+            valid.append(each)
+            tasks.append(new)
+    return valid, tasks
+
+
+async def _propose(service: Service, valid: list[Grouped], tasks: list[NewTask]) -> dict[str, str]:
+    if not tasks:
+        return {}
+    committed = await service.propose(SubmitEach(tuple(tasks)))
+    headers = write_headers(committed)
+    for each, reply in zip(valid, committed.reply, strict=True):
+        if not isinstance(reply, Refused):
+            each.result = reply
+        # `tasks.submit` checks whether the task with this id has the same data in another encoding.
+        elif reply.refusal is not Refusal.ID_CONFLICT:
+            each.result = problems.of_refusal(reply, headers)
+    return headers

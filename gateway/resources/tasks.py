@@ -50,7 +50,7 @@ from quorate.gateway.schema import field_types, metrics, openapi, positions, que
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.headers import listed
-from quorate.gateway.schema.outcomes import known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import INDEX, known, read_headers, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
@@ -139,6 +139,9 @@ SubmittedTaskResponse = Annotated[_TaskWithReceipt | StatusWithReceipt, Named("S
 class TaskIdsResponse(TypedDict):
     task_ids: list[Id]
     count: Count
+    duplicates: NotRequired[
+        Annotated[list[Count], "The positions in `task_ids` of tasks that were submitted before."]
+    ]
 
 
 def _task_of(body: Body) -> NewTask:
@@ -167,13 +170,16 @@ def _traced(handler: Handler) -> Handler:
 
 
 async def _recorded(spans: Spans, handler: Handler, call: Call) -> Reply[Any]:
-    with spans.commit(trace_context.carrier(call.headers), call.service.node_id) as commit:
-        if commit.headers:
-            call.headers = headers = CIMultiDict(call.headers)
-            headers.popall("tracestate", None)  # It does not belong to the new trace.
-            headers.update(commit.headers)
+    given = trace_context.read(call.headers, trace_context.TRACESTATE_FROM)
+    trace, commit = spans.begin_commit(given, call.service.node_id)
+    if given is None and trace is not None:
+        call.headers = headers = CIMultiDict(call.headers)
+        headers.update(trace_context.carrier(trace))
+    if commit is None:
+        return await handler(call)
+    with commit.current():
         reply = await handler(call)
-        commit.describe(reply.value, reply.headers.get("Quorate-Applied-Index"))
+        commit.describe(reply.value, reply.headers.get(INDEX))
         return reply
 
 
@@ -216,7 +222,10 @@ async def submit_batch(call: Call, tasks: tuple[NewTask, ...]) -> Reply[TaskIdsR
     """Submit up to 1,000 tasks; either all are accepted or none."""
     committed = await _submitted(call.service, tasks)
     task_ids = [submitted.task_id for submitted in committed.reply.tasks]
-    return Reply({"task_ids": task_ids, "count": len(task_ids)}, 201, write_headers(committed))
+    answer: TaskIdsResponse = {"task_ids": task_ids, "count": len(task_ids)}
+    if places := [place for place, each in enumerate(committed.reply.tasks) if each.is_duplicate]:
+        answer["duplicates"] = places
+    return Reply(answer, 201, write_headers(committed))
 
 
 async def submitted_reply(
@@ -225,16 +234,23 @@ async def submitted_reply(
     """Build the response to the submission of one task. *index* is the submission's log index."""
     task_id, status = submitted.task_id, 200 if submitted.is_duplicate else 201
     headers = {**headers, "Location": f"/tasks/{task_id}"}
-    receipt: _Receipt = {"success": True, "task_id": task_id}
-    if submitted.is_duplicate:
-        receipt["duplicate"] = True
+    view = None
     if MINIMAL in listed(call.headers, "prefer"):
         headers["Preference-Applied"] = MINIMAL
-    elif (view := await task_after(call, index, task_id)) is not None:
-        whole: _TaskWithReceipt = {**shown_task(view), **receipt}
-        return Reply(whole, status, headers)
-    brief: StatusWithReceipt = {"id": task_id, "status": str(submitted.status or GONE), **receipt}
-    return Reply(brief, status, headers)
+    else:
+        view = await task_after(call.service, index, task_id)
+    return Reply(with_receipt(submitted, view), status, headers)
+
+
+def with_receipt(submitted: SubmittedTask, view: TaskView | None = None) -> SubmittedTaskResponse:
+    """The body of the response to a submission. Without *view*, it has only the task's status."""
+    task_id, status, is_duplicate = submitted
+    shown: Any = {"id": task_id, "status": status or GONE} if view is None else shown_task(view)
+    shown["success"], shown["task_id"] = True, task_id
+    if is_duplicate:
+        shown["duplicate"] = True
+    response: SubmittedTaskResponse = shown
+    return response
 
 
 async def _submitted(service: Service, tasks: tuple[NewTask, ...]) -> Committed[Submitted]:
@@ -447,18 +463,18 @@ async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[Moved
     """Commit a command that changes the status of a task, and respond with the task."""
     committed = await call.service.propose(command)
     accepted = committed.reply
-    view = await task_after(call, committed.index, accepted.task_id)
+    view = await task_after(call.service, committed.index, accepted.task_id)
     brief: BriefTask = {"id": accepted.task_id, "status": str(accepted.status)}
     return Reply(brief if view is None else shown_task(view), 202, write_headers(committed))
 
 
-async def task_after(call: Call, index: int, task_id: str) -> TaskView | None:
+async def task_after(service: Service, index: int, task_id: str) -> TaskView | None:
     """Read the task after a write. Returns None if it is gone, or if the read takes too long.
 
     The write has happened, so a failed read must not turn the response into an error.
     """
     try:
-        return (await call.service.read_after(GetTask(task_id), index)).value
+        return (await service.read_after(GetTask(task_id), index)).value
     except QuorateError:
         return None
 

@@ -17,6 +17,8 @@ from quorate.gateway.schema.responses import Reply, SuccessResponse
 R = TypeVar("R")
 A = TypeVar("A")
 
+INDEX = "Quorate-Applied-Index"
+
 
 def accepted(committed: Committed[R | Refused]) -> Committed[R]:
     """Return *committed* if its reply is not a refusal.
@@ -60,12 +62,12 @@ def after_step(done: str) -> Iterator[None]:
 
 def write_headers(committed: Committed[R]) -> dict[str, str]:
     """The log index and term of a write. Later reads can send the index as `min_index`."""
-    return {"Quorate-Applied-Index": str(committed.index), "Quorate-Term": str(committed.term)}
+    return {INDEX: str(committed.index), "Quorate-Term": str(committed.term)}
 
 
 def read_headers(answered: Answered[A], reading: Reading | None = None) -> dict[str, str]:
     """The log index and term of a read; for a stale read, also how old the state may be."""
-    headers = {"Quorate-Applied-Index": str(answered.index), "Quorate-Term": str(answered.term)}
+    headers = {INDEX: str(answered.index), "Quorate-Term": str(answered.term)}
     if reading is not None and reading.consistency is Consistency.STALE:
         age = answered.staleness_seconds
         headers["Quorate-Staleness"] = "inf" if math.isinf(age) else f"{round(age, 3):g}"

@@ -29,10 +29,6 @@ def fitting_count(sizes: Iterable[int], bytes_max: int = ANSWER_BYTES_MAX) -> in
     return count
 
 
-def map_bytes_max(pairs: Iterable[tuple[str, str]]) -> int:
-    return sum(text_bytes_max(name) + text_bytes_max(text) for name, text in pairs)
-
-
 def text_bytes_max(text: str) -> int:
     return HEADER_BYTES_MAX + len(text) * (1 if text.isascii() else 4)
 

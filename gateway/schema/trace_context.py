@@ -33,15 +33,14 @@ def read(headers: Mapping[str, str], rules: int) -> str | None:
     parent = headers.get("traceparent", "")
     if not _TRACEPARENT.fullmatch(parent):
         return None
-    state = _state(listed(headers, "tracestate")) if rules >= TRACESTATE_FROM else ""
+    if "tracestate" not in headers or rules < TRACESTATE_FROM:
+        return parent
+    state = _state(listed(headers, "tracestate"))
     return f"{parent} {state}" if state else parent
 
 
-def carrier(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the valid part of the request's trace context, as one header of each name."""
-    stored = read(headers, TRACESTATE_FROM)
-    if stored is None:
-        return {}
+def carrier(stored: str) -> dict[str, str]:
+    """Return a stored trace context as headers."""
     parent, state = parts(stored)
     return {"traceparent": parent, "tracestate": state or ""}
 

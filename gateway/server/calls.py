@@ -230,6 +230,11 @@ async def exchange(request: web.Request, handler: Handler, service: Service) -> 
     )
 
 
+def formats_of(request: web.Request) -> tuple[Format, Format]:
+    """The formats of the body and the response, for a request that `exchange` has answered."""
+    return _WRITTEN_IN[_media_of(request, takes_lines=False)], _accepted(header_of(request))
+
+
 def _is_long(body: Body, many: str | None) -> bool:
     """Whether *body* is a batch with too many tasks to be parsed on the event loop."""
     tasks = body.value.get(many) if many is not None and isinstance(body.value, dict) else None
@@ -343,20 +348,16 @@ class FrameCall(Call):
             said = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
             raise invalid([FieldError("", said)])
         errors: list[FieldError] = []
-        path, headers, query = {}, {}, {}
+        path = {}
         for name in route.path_names:
             path[name] = _text(name, members.pop(name, None), errors)
-        for name, value in called.extras.items():
-            if name not in HEADERS:
-                query[name] = value
-            elif type(value) is str:
-                headers[name] = value[:HEADER_CHARACTERS_MAX]
+        query = {name: value for name, value in called.extras.items() if name not in HEADERS}
         if not has_body:
             query.update(members)
             members = {}
         self.service = service
         self.path = path
-        self.headers = headers
+        self.headers = headers_of(called.extras)
         self.query = _texts(query, errors) if query else query
         self.outbox = outbox
         self._body = members
@@ -374,6 +375,15 @@ class FrameCall(Call):
         if self._is_large or parser.is_slow or (parser.many and _is_long(body, parser.many)):
             return await run_on_thread(parser.parse, body)
         return parser.parse(body)
+
+
+def headers_of(extras: Mapping[str, object]) -> dict[str, str]:
+    """The options of a frame that stand for HTTP headers."""
+    return {
+        name: value[:HEADER_CHARACTERS_MAX]
+        for name, value in extras.items()
+        if type(value) is str and name in HEADERS
+    }
 
 
 def _texts(query: Mapping[str, object], errors: list[FieldError]) -> dict[str, str]:

@@ -25,6 +25,7 @@ from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server import streams
 from quorate.gateway.server.admission import ConnectionLimit, StartLimit, check_origin
 from quorate.gateway.server.bodies import Arriving, bodies
+from quorate.gateway.server.shortcuts import ShortcutConnection
 from quorate.gateway.tracing.active import attached
 from quorate.gateway.wire.frames import PACKED_ARRIVING
 
@@ -110,7 +111,7 @@ class HttpServer(web.Server):
         return connection
 
 
-class _Connection(web.RequestHandler):
+class _Connection(ShortcutConnection):
     __slots__ = ("_headers_timer", "arriving", "limit")
 
     _headers_timer: asyncio.TimerHandle | None

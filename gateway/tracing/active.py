@@ -26,6 +26,7 @@ WORKER = "quorate-worker"
 
 _API = "opentelemetry.trace"
 _EXPORTER = "OTEL_TRACES_EXPORTER"
+_NAMES_PROVIDER = "OTEL_PYTHON_TRACER_PROVIDER" in os.environ
 _CONFIGURING = (_EXPORTER, "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 
 
@@ -147,8 +148,11 @@ def _provider_of_program() -> Any:
     api: Any = sys.modules.get(_API)
     if api is None:
         return None
+    # Without a provider, `get_tracer_provider` reads the environment at each call, which is slow.
+    if getattr(api, "_TRACER_PROVIDER", api) is None and not _NAMES_PROVIDER:
+        return None
     provider = api.get_tracer_provider()
-    return None if isinstance(provider, api.ProxyTracerProvider) else provider
+    return None if type(provider) is api.ProxyTracerProvider else provider
 
 
 def _created(service: str | None, instance: str | None) -> Spans | None:

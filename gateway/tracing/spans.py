@@ -4,18 +4,28 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from opentelemetry import context, trace
 from opentelemetry.context import Context
-from opentelemetry.trace import Span, SpanKind, StatusCode, TracerProvider
+from opentelemetry.trace import (
+    NonRecordingSpan,
+    Span,
+    SpanContext,
+    SpanKind,
+    StatusCode,
+    TracerProvider,
+)
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
+from quorate.gateway.schema import trace_context
 from quorate.gateway.tracing import conventions
+from quorate.gateway.tracing.sampling import Sampling
 
 # Nodes store only the headers of the W3C standard, so `OTEL_PROPAGATORS` does not apply.
 _W3C = TraceContextTextMapPropagator()
+_EMPTY = Context()
 _NANOSECONDS = 1_000_000_000
 
 
@@ -25,6 +35,7 @@ class Spans:
     def __init__(self, provider: TracerProvider) -> None:
         self.provider = provider
         self._tracer = provider.get_tracer("quorate")
+        self._sampling = Sampling(self._tracer)
 
     def make_global(self) -> None:
         """Let all code of this process use the provider."""
@@ -41,39 +52,68 @@ class Spans:
         with _current(_W3C.extract(carrier, Context())):
             yield
 
-    @contextmanager
-    def submit(self, tasks: Sequence[Mapping[str, Any]], headers: dict[str, str]) -> Iterator[None]:
-        """Record the submission of these request bodies, and add its span to *headers*.
+    def submit(
+        self, tasks: Sequence[Mapping[str, Any]], headers: dict[str, str]
+    ) -> AbstractContextManager[None] | None:
+        """Begin the span of a submission with these request bodies, and add it to *headers*.
+
+        Returns what ends the span, or None if the span is dropped.
 
         The span is not made the current span. Otherwise a connection that is opened during the
         submission would inherit the span, and would keep it after it has ended.
         """
+        tracer, current = self._tracer, context.get_current()
+        if current and (parent := _headers(current)):
+            if self._sampling.drops_child_of(parent["traceparent"]):
+                headers.update(parent)
+                return None
+        elif dropped := self._sampling.dropped_trace():
+            headers["traceparent"] = dropped
+            return None
+        else:
+            tracer = self._sampling.root_tracer
         name = conventions.name_of("submit", [task["type"] for task in tasks])
-        attributes = conventions.submit(tasks)
-        span = self._tracer.start_span(name, kind=SpanKind.PRODUCER, attributes=attributes)
-        with _ended(span):
-            headers.update(_headers(trace.set_span_in_context(span)))
-            yield
+        span = tracer.start_span(name, kind=SpanKind.PRODUCER, attributes=conventions.submit(tasks))
+        headers.update(_headers(trace.set_span_in_context(span)))
+        return _ended(span)
 
-    @contextmanager
-    def commit(self, headers: Mapping[str, str], node_id: str) -> Iterator[Commit]:
-        """Record that this node commits a submission with these request headers."""
-        parent = _W3C.extract(headers, Context())
-        span = self._tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
+    def begin_commit(self, given: str | None, node_id: str) -> tuple[str | None, Commit | None]:
+        """Begin the span in which this node commits a submission with the *given* trace context.
+
+        Returns the context to store, which is new if none was given, and the span unless it is
+        dropped.
+        """
+        if given is not None:
+            if self._sampling.drops_child_of(given.partition(" ")[0]):
+                return given, None
+            tracer, parent = self._tracer, _W3C.extract(trace_context.carrier(given), _EMPTY)
+        elif dropped := self._sampling.dropped_trace():
+            return dropped, None
+        else:
+            tracer, parent = self._sampling.root_tracer, _EMPTY
+        span = tracer.start_span("commit", parent, attributes=conventions.commit(node_id))
         own = trace.set_span_in_context(span, parent)
-        with _current(own), _ended(span):
-            yield Commit(span, {} if trace.INVALID_SPAN is not _span_in(parent) else _headers(own))
+        stored = given or trace_context.read(_headers(own), trace_context.TRACESTATE_FROM)
+        return stored, Commit(span, own)
 
-    def run(self, run: conventions.RunContext) -> RunSpan:
-        """Record how long a leased task has waited, and begin the span of its run."""
+    def run(self, run: conventions.RunContext) -> RunSpan | None:
+        """Record how long a leased task has waited, and begin the span of its run.
+
+        Returns None if the span is dropped. Either way, the task's trace stays the current one for
+        as long as the current context variables live.
+        """
         headers = {"traceparent": run.traceparent or "", "tracestate": run.tracestate or ""}
-        parent = _W3C.extract(headers, Context())
+        if run.traceparent and self._sampling.drops_child_of(run.traceparent):
+            context.attach(trace.set_span_in_context(_DroppedSpan(headers), _EMPTY))
+            return None
+        parent = _W3C.extract(headers, _EMPTY)
         if _span_in(parent) is not trace.INVALID_SPAN:
             self._wait(run, parent)
         name = conventions.name_of("run", [run.type])
         attributes = conventions.attempt(run, "run")
         span = self._tracer.start_span(name, parent, SpanKind.CONSUMER, attributes)
-        return RunSpan(span, parent)
+        context.attach(trace.set_span_in_context(span, parent))
+        return RunSpan(span)
 
     def _wait(self, run: conventions.RunContext, parent: Context) -> None:
         waited = run.waited_seconds
@@ -90,10 +130,21 @@ class Spans:
 class Commit:
     """The span of a submission that a node commits."""
 
-    def __init__(self, span: Span, headers: Mapping[str, str]) -> None:
-        # Headers with a new trace context. Empty if the request already had a trace context.
-        self.headers = headers
+    def __init__(self, span: Span, own: Context) -> None:
         self._span = span
+        self._context = own
+
+    @contextmanager
+    def current(self) -> Iterator[None]:
+        """Make the span the current one, and end it when the `with` block exits."""
+        with _current(self._context), _ended(self._span):
+            yield
+
+    def end(self, error: Exception | None) -> None:
+        """End the span, instead of using `current`."""
+        if error is not None:
+            _note_error(self._span, error)
+        self._span.end()
 
     def describe(self, answer: Mapping[str, Any], index: str | None) -> None:
         """Set the span's attributes from the submission's response."""
@@ -103,13 +154,8 @@ class Commit:
 class RunSpan:
     """The span of one attempt."""
 
-    def __init__(self, span: Span, parent: Context) -> None:
+    def __init__(self, span: Span) -> None:
         self._span = span
-        self._context = trace.set_span_in_context(span, parent)
-
-    def make_current(self) -> None:
-        """Make this span the current one for as long as the current context variables live."""
-        context.attach(self._context)
 
     def end(self, error: str | None, exception: Mapping[str, Any] | None) -> None:
         """End the span. *error* and *exception* describe a failure, as the worker reports them."""
@@ -124,6 +170,27 @@ class RunSpan:
             self._span.set_attribute(conventions.ERROR_TYPE, exception["type"])
             self._span.add_event(conventions.EXCEPTION, described)
         self._span.end()
+
+
+class _DroppedSpan(NonRecordingSpan):
+    """Stands for the run of a task that is not sampled. Most handlers never ask for its ids."""
+
+    def __init__(self, headers: Mapping[str, str]) -> None:
+        self._headers = headers
+        self._context = trace.INVALID_SPAN_CONTEXT
+
+    def get_span_context(self) -> SpanContext:
+        if self._context is trace.INVALID_SPAN_CONTEXT:
+            parent = _span_in(_W3C.extract(self._headers, _EMPTY)).get_span_context()
+            flags = trace.TraceFlags(parent.trace_flags & ~trace.TraceFlags.SAMPLED)
+            self._context = SpanContext(
+                parent.trace_id,
+                parent.span_id,
+                is_remote=False,
+                trace_flags=flags,
+                trace_state=parent.trace_state,
+            )
+        return self._context
 
 
 @contextmanager
@@ -141,11 +208,15 @@ def _ended(span: Span) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        span.set_attribute(conventions.ERROR_TYPE, getattr(error, "code", type(error).__name__))
-        span.set_status(StatusCode.ERROR, str(error))
+        _note_error(span, error)
         raise
     finally:
         span.end()
+
+
+def _note_error(span: Span, error: Exception) -> None:
+    span.set_attribute(conventions.ERROR_TYPE, getattr(error, "code", type(error).__name__))
+    span.set_status(StatusCode.ERROR, str(error))
 
 
 def _headers(own: Context) -> dict[str, str]:

@@ -16,13 +16,16 @@ if TYPE_CHECKING:
     from quorate.gateway.tracing.spans import RunSpan
 
 
-def traced(context: Context) -> AbstractContextManager[None] | None:
+def traced(context: Context) -> AbstractContextManager[object] | None:
     """Record the spans `wait` and `run`, if tracing is on.
 
     The worker does this also for a handler in a process, so that a killed process loses no span.
     """
     spans = tracing.active()
-    return None if spans is None else _Recording(spans.run(context))
+    # The span stays current after its end, for the worker's log line about a failure. Each run has
+    # context variables of its own.
+    span = None if spans is None else spans.run(context)
+    return None if span is None else _Recording(span)
 
 
 def continued(
@@ -35,14 +38,9 @@ def continued(
     return tracing.attached(trace)
 
 
-class _Recording:
+class _Recording(AbstractContextManager[object]):
     def __init__(self, span: RunSpan) -> None:
         self._span = span
-
-    def __enter__(self) -> None:
-        # The span stays current after its end, for the worker's log line about a failure. Each run
-        # has context variables of its own.
-        self._span.make_current()
 
     def __exit__(self, _kind: object, error: BaseException | None, _frames: object) -> None:
         if error is None:

@@ -15,6 +15,7 @@ from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import FINAL, KeptException
 from quorate.cluster.state_machine.new_task import (
     EXTRAS_FIELDS_V3,
+    NO_NEWER_EXTRAS,
     SPEC_FIELDS_V3,
     TYPE_OPTIONS_FIELDS_V3,
     Extras,
@@ -139,7 +140,10 @@ def extras_bytes(extras: Extras) -> int:
         size += KEYED_BYTES + text_bytes(extras.key)
     if extras.unique is not None:
         size += UNIQUE_BYTES
-    return size + pairs_bytes(extras.meta) + values_bytes(extras[EXTRAS_FIELDS_V3:])
+    newer: tuple[object, ...] = extras[EXTRAS_FIELDS_V3:]
+    if newer != NO_NEWER_EXTRAS:
+        size += values_bytes(newer)
+    return size + pairs_bytes(extras.meta)
 
 
 def values_bytes(values: tuple[object, ...]) -> int:

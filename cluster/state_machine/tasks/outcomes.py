@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.records.tasks import Run, Task, ends_cancelle
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import (
     Scope,
-    UsesTask,
+    UsesTasks,
     of_task,
 )
 from quorate.cluster.state_machine.state import State
@@ -196,7 +196,7 @@ def complete(state: State, command: Complete) -> Accepted | Refused:
 
 
 def _of_results(command: CompleteBatch) -> Scope:
-    return tuple([UsesTask(task_id) for task_id, _, _ in command.results])
+    return (UsesTasks([task_id for task_id, _, _ in command.results]),)
 
 
 @handles(

@@ -289,3 +289,11 @@ async def test_data_that_no_node_reads_is_refused_alone(client: Client, queue: s
         "undecodable",
         "undecodable",
     ]
+
+
+async def test_the_handles_of_a_batch_say_which_tasks_are_duplicates(url, queue):
+    tasks = [Submission("t", number, queue=queue, unique="waiting") for number in (1, 2, 1)]
+    async with Client(url) as client:
+        handles = await client.submit_many(tasks)
+
+    assert [handle.is_duplicate for handle in handles] == [False, False, True]

@@ -120,7 +120,7 @@ async def test_what_is_only_written_otherwise_is_compared_beside_the_loop(
         is_free.set()
         await ahead
 
-    assert await repeating == (201, first)
+    assert await repeating == (201, first | {"duplicates": [0, 1]})
     assert await depth(http, queue) == 2
 
 

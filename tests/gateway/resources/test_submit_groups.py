@@ -13,6 +13,7 @@ from quorate.gateway.wire.ids import new_id
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 MINIMAL = {"prefer": "return=minimal"}
+TRACED = MINIMAL | {"traceparent": f"00-{'a' * 32}-{'b' * 16}-00"}
 
 
 def submission(number, extras=MINIMAL, **fields):
@@ -35,9 +36,13 @@ def connect(http):
     return lambda: http.ws_connect("/connect", protocols=[PROTOCOL])
 
 
-async def test_the_submissions_of_one_message_become_one_command(connect, http, queue):
+@pytest.mark.parametrize(("extras", "size"), [(MINIMAL, 1), (MINIMAL, 30_000), (TRACED, 1)])
+async def test_the_submissions_of_one_message_become_one_command(
+    connect, http, queue, extras, size
+):
+    frames = [submission(n, extras, queue=queue, data="x" * size) for n in (1, 2, 3)]
     async with connect() as socket:
-        replies = await exchange(socket, [submission(n, queue=queue) for n in (1, 2, 3)])
+        replies = await exchange(socket, frames)
     (index,) = {index for _, _, index in replies.values()}
 
     async with http.get("/cluster/log", params={"from": index, "limit": 1}) as response:

@@ -1,0 +1,186 @@
+"""Answers the `POST /tasks` requests of many connections together.
+
+It is a shortcut (`server/shortcuts.py`), so a request like each of these has passed the guards.
+Responses and metrics are those of `tasks.submit`, which gets the requests that need more work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextvars import Context
+from functools import partial
+
+from aiohttp import web
+from msgspec import Struct
+
+from quorate.cluster.state_machine.bodies import BodiesMissing
+from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
+from quorate.cluster.state_machine.tasks.commands import SubmittedTask
+from quorate.gateway.access.permits import Permit, acting_with
+from quorate.gateway.resources import submit_groups, tasks
+from quorate.gateway.resources.submit_groups import Grouped
+from quorate.gateway.schema import problems
+from quorate.gateway.schema.headers import listed
+from quorate.gateway.schema.outcomes import INDEX
+from quorate.gateway.schema.preferences import MINIMAL
+from quorate.gateway.schema.problems import Problem
+from quorate.gateway.server import time_slices
+from quorate.gateway.server.admission import STARTS_MAX
+from quorate.gateway.server.calls import formats_of
+from quorate.gateway.server.service import Service
+from quorate.gateway.server.shortcuts import ShortcutConnection, header_lines
+from quorate.gateway.wire.encoding import Format, Undecodable, decode, written
+
+ROUTE = tasks.submit
+GROUP_BYTES_MAX = 128 << 10  # A group with more gets no further request.
+# While earlier groups are being committed, a group grows for up to this long. Each log entry costs
+# the nodes as much as twenty submissions.
+GROWING_SECONDS = 0.003
+
+_log = logging.getLogger(__name__)
+
+
+class _Sender(Struct):
+    """A connection, and what its requests have in common."""
+
+    connection: ShortcutConnection
+    permit: Permit | None
+    token: str | None
+    written_in: Format
+    accepted: Format
+    is_minimal: bool
+    last_lines: str  # The last headers of a response with a task.
+
+
+class _Group(Struct):
+    """The requests with one token that are committed together."""
+
+    started: float
+    requests: list[tuple[_Sender, Mapping[str, str], bytes]]
+    size: int = 0
+
+
+class HttpSubmissions:
+    """The groups of one node."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._growing: dict[str | None, _Group] = {}  # By token.
+        self._running: set[asyncio.Task[None]] = set()
+        self._newest: asyncio.Task[None] | None = None
+
+    def invite(self, request: web.Request, permit: Permit | None) -> None:
+        """Take the later submissions of the connection on which *request* has succeeded."""
+        connection, preferences = request.protocol, listed(request.headers, "prefer")
+        if preferences not in ("", MINIMAL) or not isinstance(connection, ShortcutConnection):
+            return
+        written_in, accepted = formats_of(request)
+        applied = {"Preference-Applied": MINIMAL} if preferences else {}
+        lines = header_lines({**applied, "Content-Type": accepted})
+        token = None if permit is None else request.headers["Authorization"]
+        sender = _Sender(connection, permit, token, written_in, accepted, bool(preferences), lines)
+        connection.open_shortcut(request, partial(self._take, sender))
+
+    async def leave(self) -> None:
+        """Wait until all requests are answered, because the node is stopping."""
+        await asyncio.gather(*self._running)
+
+    def _take(self, sender: _Sender, headers: Mapping[str, str], body: bytes) -> None:
+        if self._service.is_stopping:
+            sender.connection.decline()
+            return
+        group = self._growing.get(sender.token)
+        if group is None or len(group.requests) >= STARTS_MAX or group.size > GROUP_BYTES_MAX:
+            group = self._growing[sender.token] = _Group(self._service.now(), [])
+            running = asyncio.create_task(self._run(group, sender, self._newest), context=Context())
+            self._newest = running
+            self._running.add(running)
+            running.add_done_callback(self._running.discard)
+        group.requests.append((sender, headers, body))
+        group.size += len(body)
+
+    async def _run(self, group: _Group, first: _Sender, earlier: asyncio.Task[None] | None) -> None:
+        if earlier is not None and not earlier.done():
+            await asyncio.wait((earlier,), timeout=GROWING_SECONDS)
+        await time_slices.next_step()
+        if self._growing.get(first.token) is group:
+            del self._growing[first.token]
+        with acting_with(first.permit):
+            senders, submissions = _decoded(group)
+            headers = await submit_groups.commit(self._service, submissions, ROUTE.roles)
+            await time_slices.next_step()
+            lines, duplicates = header_lines(headers), []
+            for sender, each in zip(senders, submissions, strict=True):
+                if each.result is None:
+                    sender.connection.decline()
+                elif isinstance(each.result, Problem):
+                    self._refuse(group, sender, each.result)
+                elif each.result.is_duplicate:  # Its task may have to be read from the disk.
+                    duplicates.append(self._answer(group, sender, each.result, headers, lines))
+                else:
+                    await self._answer(group, sender, each.result, headers, lines)
+            if duplicates:
+                await asyncio.gather(*duplicates)
+
+    async def _answer(
+        self,
+        group: _Group,
+        sender: _Sender,
+        submitted: SubmittedTask,
+        headers: Mapping[str, str],
+        lines: str,
+    ) -> None:
+        try:
+            view = None
+            if not sender.is_minimal:
+                view = self._new_task(sender, submitted) or await tasks.task_after(
+                    self._service, int(headers[INDEX]), submitted.task_id
+                )
+            body = await written(tasks.with_receipt(submitted, view), sender.accepted)
+        except Exception as error:  # noqa: BLE001 - The client needs a response to every request.
+            self._refuse(group, sender, problems.of_failure(error, "POST /tasks", _log))
+            return
+        lines = f"{lines}Location: /tasks/{submitted.task_id}\r\n{sender.last_lines}"
+        self._respond(group, sender, 200 if submitted.is_duplicate else 201, lines, body)
+
+    def _new_task(self, sender: _Sender, submitted: SubmittedTask) -> TaskView | None:
+        """The task, if it is new, in memory and visible to the sender."""
+        if submitted.is_duplicate:
+            return None
+        try:
+            view = self._service.replica.machine.answer(GetTask(submitted.task_id))
+        except BodiesMissing:
+            return None
+        permit = sender.permit
+        return view if view and (permit is None or permit.caller.may_use(view.queue)) else None
+
+    def _refuse(self, group: _Group, sender: _Sender, problem: Problem) -> None:
+        self._service.measures.problem(problem.code)
+        response = problem.response()
+        assert isinstance(response.body, bytes), "a problem has a body"
+        self._respond(group, sender, problem.status, header_lines(response.headers), response.body)
+
+    def _respond(
+        self, group: _Group, sender: _Sender, status: int, lines: str, body: bytes
+    ) -> None:
+        service = self._service
+        service.measures.request(ROUTE.method, ROUTE.path, status, service.now() - group.started)
+        sender.connection.respond(status, lines, body, is_last=service.is_stopping)
+
+
+def _decoded(group: _Group) -> tuple[list[_Sender], list[Grouped]]:
+    """Decode the bodies. Requests with an invalid token or body are left to the usual handler."""
+    senders, submissions = [], []
+    for sender, headers, content in group.requests:
+        try:
+            if sender.permit is not None:
+                sender.permit.renew()
+            body = decode(content, sender.written_in, stored="data")
+        except (Problem, Undecodable):
+            sender.connection.decline()
+        else:
+            senders.append(sender)
+            submissions.append(Grouped(body, headers, sender.written_in))
+    return senders, submissions

@@ -1,0 +1,133 @@
+"""Lets an application answer a connection's repeated requests without an asyncio task for each.
+
+For a small request, the task, the router, the middleware and the objects for request and response
+cost more than all other work. So after a request has passed all guards, its handler may open a
+*shortcut*. That gets the connection's later requests if the guards could not tell them from the
+first, and if they are small and complete.
+
+aiohttp still parses each request, and keeps it in its queue until it is answered. So responses keep
+their order, and a shortcut can leave any request to the usual handler.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from http import HTTPStatus
+
+from aiohttp import HttpVersion11, web
+from aiohttp.helpers import rfc822_formatted_time
+from aiohttp.http import SERVER_SOFTWARE, RawRequestMessage
+
+BODY_BYTES_MAX = 32 << 10
+BODY_SECONDS = 0.05  # How long to wait for a body, which many clients send after the headers.
+
+# Every header that a guard reads, or that selects the form of the request or the response.
+_DECIDING = frozenset({
+    b"accept", b"authorization", b"connection", b"content-encoding", b"content-type", b"expect",
+    b"host", b"origin", b"prefer", b"transfer-encoding", b"upgrade",
+})  # fmt: skip
+_UNSUITABLE = ("Expect", "Transfer-Encoding", "Upgrade")
+_STATUS_LINES = {each.value: f"HTTP/1.1 {each.value} {each.phrase}\r\n" for each in HTTPStatus}
+
+# It gets the headers and the body, and must later call `respond` or `decline` of the connection.
+Shortcut = Callable[[Mapping[str, str], bytes], None]
+
+
+class ShortcutConnection(web.RequestHandler):
+    """An HTTP connection that can have a shortcut."""
+
+    __slots__ = ("_body_timer", "_is_taken", "_pattern", "_shortcut")
+
+    _shortcut: Shortcut | None
+    _pattern: object  # What a request must have in common with the first one.
+    _is_taken: bool  # Whether the shortcut is answering the oldest request.
+    _body_timer: asyncio.TimerHandle | None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._shortcut = self._body_timer = None
+        self._is_taken = False
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._shortcut = None
+        super().connection_lost(exc)
+
+    def open_shortcut(self, request: web.Request, shortcut: Shortcut) -> None:
+        """Pass later requests like *request* to *shortcut*."""
+        is_suitable = not any(name in request.headers for name in _UNSUITABLE)
+        if is_suitable and request.version == HttpVersion11 and self.transport is not None:
+            self._shortcut, self._pattern = shortcut, _pattern_of(request._message)
+
+    def data_received(self, data: bytes) -> None:
+        waiter = self._waiter
+        if self._shortcut is None or waiter is None or waiter.done():
+            super().data_received(data)
+            return
+        self._waiter = None  # Otherwise aiohttp would start the usual handler.
+        try:
+            super().data_received(data)
+        finally:
+            self._waiter = waiter
+        if self._messages and not self._is_taken:
+            self._offer(self._shortcut)
+
+    def respond(self, status: int, lines: str, body: bytes, *, is_last: bool) -> None:
+        """Answer the request. *lines* are headers, and must not contain text from a client."""
+        if self.transport is None or self.transport.is_closing() or self._parser is None:
+            return
+        closing = "Connection: close\r\n" if is_last else ""
+        head = (
+            f"{_STATUS_LINES[status]}{lines}Content-Length: {len(body)}\r\n"
+            f"Date: {rfc822_formatted_time()}\r\nServer: {SERVER_SOFTWARE}\r\n{closing}\r\n"
+        )
+        self.transport.write(head.encode() + body)
+        self._messages.popleft()
+        self._parser.message_consumed()
+        self._is_taken = False
+        if is_last:
+            self.force_close()
+        elif self._messages:
+            self.decline()
+
+    def decline(self) -> None:
+        """Leave the oldest request to the usual handler."""
+        self._is_taken = False
+        self._end_body_timer()
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def _offer(self, shortcut: Shortcut) -> None:
+        message, body = self._messages[0]
+        self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
+        if (
+            not isinstance(message, RawRequestMessage)  # It is malformed.
+            or _pattern_of(message) != self._pattern
+            or body.total_bytes > BODY_BYTES_MAX
+            or self.writing_paused
+        ):
+            self.decline()
+        elif not body.is_eof():
+            self._body_timer = self._body_timer or self._loop.call_later(BODY_SECONDS, self.decline)
+        elif body.total_bytes:
+            self._end_body_timer()
+            self._is_taken = True
+            # This leaves the body unread, for the usual handler.
+            shortcut(message.headers, b"".join(body._buffer))
+        else:
+            self.decline()
+
+    def _end_body_timer(self) -> None:
+        if self._body_timer is not None:
+            self._body_timer.cancel()
+            self._body_timer = None
+
+
+def header_lines(headers: Mapping[str, str]) -> str:
+    """*headers* as `respond` takes them."""
+    return "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+
+
+def _pattern_of(message: RawRequestMessage) -> object:
+    deciding = [line for line in message.raw_headers if line[0].lower() in _DECIDING]
+    return message.method, message.path, message.version, message.should_close, deciding

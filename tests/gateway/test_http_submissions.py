@@ -1,0 +1,154 @@
+"""A connection's later submissions take a shortcut, and are answered like its first one."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from contextlib import asynccontextmanager
+from urllib.parse import urlsplit
+
+import pytest
+
+from quorate.gateway.wire.ids import new_id
+from tests.gateway.access.conftest import bearer, guarded  # noqa: F401 - It is a fixture.
+from tests.gateway.conftest import serve_replica
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.usefixtures("http")]
+
+VARYING = re.compile(rb"[\da-f-]{36}|\d{4}-[\d:T.-]+Z|(Date|Index): .*")
+
+
+def request(headers=None, *, body=None, line="POST /tasks HTTP/1.1", **fields):
+    body = json.dumps({"type": "t", "data": 1, **fields}) if body is None else body
+    headers = {"Host": "localhost", **(headers or {}), "Content-Length": len(body)}
+    return "\r\n".join([line, *(f"{k}: {v}" for k, v in headers.items()), "", body]).encode()
+
+
+class Wire:
+    def __init__(self, reader, writer):
+        self.reader, self.writer = reader, writer
+
+    async def ask(self, sent=b""):
+        self.writer.write(sent)
+        head = await self.reader.readuntil(b"\r\n\r\n")
+        return head + await self.reader.readexactly(int(re.search(rb"Length: (\d+)", head)[1]))
+
+    async def status(self, sent=b""):
+        return int((await self.ask(sent)).split()[1])
+
+
+@asynccontextmanager
+async def connected(url, first=None):
+    wire = Wire(*await asyncio.open_connection("127.0.0.1", urlsplit(url).port))
+    try:
+        async with asyncio.timeout(30):
+            if first is not None:
+                assert await wire.status(first) == 201
+            yield wire
+    finally:
+        wire.writer.close()
+
+
+async def assert_like_a_first_request(url, first, second):
+    async with connected(url) as new, connected(url, first) as used:
+        expected, found = [VARYING.sub(b"", await each.ask(second)) for each in (new, used)]
+    assert found == expected
+
+
+@pytest.mark.parametrize(
+    "headers", [{}, {"Prefer": "return=minimal"}, {"Accept": "application/msgpack"}]
+)
+async def test_tasks_duplicates_and_refusals_get_the_same_bytes(url, http, queue, headers):
+    known = {"id": new_id(), "queue": queue}
+    await http.post("/tasks", json={"type": "t", "data": 1, **known})
+    await http.put(f"/queues/{queue}", json={"max_length": 1})
+    for fields in (
+        {},
+        {"data": "x" * 2_000, "meta": {"a": "b"}},
+        {"data": "x" * 100_000},
+        known,
+        known | {"data": 2},
+        {"queue": queue},
+        {"priority": "x"},
+        *({"body": body} for body in ("", "{", "[]")),
+    ):
+        await assert_like_a_first_request(url, request(headers), request(headers, **fields))
+
+
+@pytest.mark.parametrize(
+    "second",
+    [
+        request({"Host": "example.com"}),
+        request({"Origin": "http://example.com"}),
+        request({"Accept": "text/html"}),
+        request({"Content-Type": "text/plain"}),
+        request({"Content-Encoding": "gzip"}),
+        request({"Expect": "more"}),
+        request({"Connection": "close"}),
+        request({"Prefer": "return=minimal"}),
+        request({"Idempotency-Key": "k" * 300}),
+        request({"traceparent": f"00-{'a' * 32}-{'b' * 16}-01", "tracestate": "a=b"}),
+        request(line="POST /tasks?a=b HTTP/1.1"),
+        request(line="PUT /tasks HTTP/1.1"),
+        request(line="POST /tasks HTTP/1.0"),
+        request(line="no request"),
+    ],
+    ids=range(14),
+)
+async def test_every_header_still_counts(url, second):
+    await assert_like_a_first_request(url, request(), second)
+
+
+async def test_pipelined_requests_are_answered_in_order(url):
+    async with connected(url, request()) as wire:
+        for _ in range(2):
+            wire.writer.write(b"".join(request(data=number) for number in range(40)))
+            for number in range(40):
+                assert b'"data":%d,' % number in await wire.ask()
+
+
+async def test_a_body_may_come_after_its_headers(url, http):
+    async with connected(url, request()) as wire:
+        wire.writer.write(request()[:-5])
+        await http.get("/livez")
+
+        assert await wire.status(request()[-5:]) == 201
+
+
+async def test_requests_that_arrive_together_become_one_command(url, http):
+    async with connected(url, request()) as one, connected(url, request()) as other:
+        one.writer.write(request())
+        index = int(re.search(rb"Index: (\d+)", await other.ask(request()))[1])
+
+    async with http.get("/cluster/log", params={"from": index, "limit": 1}) as response:
+        (entry,) = (await response.json())["entries"]
+    assert [len(each["tasks"]) for each in entry["commands"] if each["op"] == "submit"] == [2]
+
+
+async def test_each_request_has_the_present_rights_of_its_own_token(guarded):  # noqa: F811
+    mail, bills = (bearer(guarded.issue(name, ["submit"], [name])) for name in ("mail", "bills"))
+    allowed = request(mail, queue="mail")
+    async with (
+        connected(guarded.url, allowed) as one,
+        connected(guarded.url, allowed) as two,
+        connected(guarded.url, request(bills, queue="bills")) as three,
+    ):
+        three.writer.write(request(bills, queue="bills"))
+        two.writer.write(request(mail, queue="bills"))
+        assert b'"submitted_by":"mail"' in await one.ask(allowed)
+        assert await two.status() == 403
+        assert b'"submitted_by":"bills"' in await three.ask()
+
+        assert await one.status(request(queue="mail")) == 401
+        guarded.revoke("mail")
+        assert await one.status(allowed) == 401
+
+
+async def test_a_stopping_node_answers_and_closes(replica):
+    runner = await serve_replica(replica)
+    async with connected(f"//:{runner.addresses[0][1]}", request()) as wire:
+        answer, _ = await asyncio.gather(wire.ask(request()), runner.cleanup())
+
+        assert b"Connection: close" in answer
+        assert await wire.reader.read() == b""

@@ -1,0 +1,61 @@
+"""Spans that are not even started are those that the sampler would drop."""
+
+from __future__ import annotations
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider, sampling
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+from quorate.gateway.tracing.sampling import Sampling
+from quorate.gateway.tracing.spans import Spans
+
+QUARTER = sampling.TraceIdRatioBased(0.25)
+
+
+class Own(sampling.TraceIdRatioBased):
+    def should_sample(self, *args, **kwargs):
+        return sampling.ALWAYS_ON.should_sample(*args, **kwargs)
+
+
+def provider_with(sampler):
+    return TracerProvider(sampler=sampler, shutdown_on_exit=False)
+
+
+@pytest.mark.parametrize(
+    "sampler",
+    [
+        sampling.ALWAYS_ON,
+        sampling.DEFAULT_ON,
+        QUARTER,
+        sampling.ParentBased(QUARTER),
+        sampling.ParentBased(QUARTER, remote_parent_not_sampled=sampling.ALWAYS_ON),
+        Own(0.25),
+    ],
+)
+def test_the_prediction_for_a_child_is_the_decision_of_the_sampler(sampler):
+    tracer = provider_with(sampler).get_tracer("test")
+    for parent in (f"00-{digit * 32}-{'1' * 16}-0{flags}" for digit in "34" for flags in range(4)):
+        context = TraceContextTextMapPropagator().extract({"traceparent": parent})
+
+        is_recorded = tracer.start_span("child", context).is_recording()
+
+        assert Sampling(tracer).drops_child_of(parent) != is_recorded
+
+
+@pytest.mark.parametrize("sampler", [QUARTER, sampling.ParentBased(QUARTER)])
+def test_new_traces_are_sampled_at_the_ratio_and_by_their_ids(sampler):
+    spans, sampled = Spans(provider_with(sampler)), 0
+    for _ in range(1_000):
+        is_started = spans.submit([{"id": "a", "type": "t"}], headers := {}) is not None
+        _, trace_id, _, flags = headers["traceparent"].split("-")
+        decision = QUARTER.should_sample(None, int(trace_id, 16), "submit").decision
+        assert is_started == decision.is_sampled() == int(flags, 16) % 2
+        sampled += is_started
+
+    assert 140 < sampled < 360  # Eight standard deviations.
+
+
+def test_a_sampler_of_the_program_sees_every_new_trace():
+    tracer = provider_with(sampling.ParentBased(Own(0))).get_tracer("test")
+
+    assert Sampling(tracer).dropped_trace() is None
