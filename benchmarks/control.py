@@ -43,17 +43,23 @@ class Process:
         self._reader = asyncio.create_task(self._read())
 
     @classmethod
-    async def start(cls, script: Path, settings: Mapping[str, Any]) -> Self:
-        """Run *script* with this Python; the settings are passed as JSON in its only argument."""
+    async def start(
+        cls,
+        script: Path,
+        settings: Mapping[str, Any],
+        python: Path | str = sys.executable,
+        variables: Mapping[str, str] | None = None,
+    ) -> Self:
+        """Run *script*; the settings are passed as JSON in its only argument."""
         process = await asyncio.create_subprocess_exec(
-            sys.executable,
+            python,
             str(script),
             json.dumps(settings),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             limit=LINE_BYTES_MAX,
             start_new_session=True,
-            env={**os.environ, PARENT_VARIABLE: str(os.getpid())},
+            env={**os.environ, **(variables or {}), PARENT_VARIABLE: str(os.getpid())},
         )
         return cls(process)
 

@@ -25,6 +25,11 @@ ROOT = Path(__file__).resolve().parents[2]
             {"task_json_10kb"},
         ),
         (
+            ("real_use.py", "--rounds=1", "--tasks=64", "--only", "features", "trips"),
+            {f"features_{way}_{size}" for way in ("callers", "drain") for size in ("100b", "1kb")}
+            | {"submission_trips", "slot_trips"},
+        ),
+        (
             ("schedules.py", "--schedules", "100", "--due", "20"),
             {"schedules_all_run_s", "schedules_step_ms"},
         ),
