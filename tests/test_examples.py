@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import re
 import runpy
 import subprocess
 import sys
 import zlib
-from pathlib import Path
 
 import pytest
 
 from examples import images
 from quorate.node import Context, GiveUp
 from quorate.node.testing.cluster import MemoryCluster
-
-ROOT = Path(__file__).resolve().parents[1]
+from tests.manual.pages import ROOT, code
 
 
 async def test_the_program_of_thumbnails_runs(
@@ -49,7 +46,7 @@ def test_its_handler_runs_from_a_program_without_a_loop(quorate_cluster: MemoryC
 def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
     readme = (ROOT / "README.md").read_text()
     program = tmp_path / "my_tasks.py"
-    program.write_text(snippets(readme)[0])
+    program.write_text(code("README.md")[0])
     greet = runpy.run_path(str(program), run_name="my_tasks")["greet"]
     quorate_cluster.serve(greet)
 
@@ -58,16 +55,3 @@ def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
 
     assert printed == "Hello World\n"
     assert '{"type": "my_tasks.greet"' in readme
-
-
-def test_the_guide_quotes_the_application():
-    source = (ROOT / "examples/newsletter/tasks.py").read_text()
-
-    quoted = "".join(snippets((ROOT / "docs/guide/example.md").read_text())).splitlines()
-
-    assert quoted
-    assert [line for line in quoted if line not in source] == []
-
-
-def snippets(page):
-    return re.findall(r"```python\n(.*?)```", page, re.DOTALL)

@@ -23,7 +23,7 @@ from quorate.node.worker.worker import TaskWorker, WorkerSettings
 from tests.node.worker import process_handlers
 from tests.node.working import working
 
-DOCS = Path(__file__).resolve().parents[3] / "docs/guide/workers.md"
+DOCS = Path(__file__).resolve().parents[3] / "docs/operating/running-workers.md"
 END_SECONDS = 15.0
 HEARTBEAT_SECONDS = 5.0  # The heartbeat interval for leases of the default length.
 

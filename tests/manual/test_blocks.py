@@ -1,0 +1,135 @@
+"""Every code block fits the real API. `test_running.py` and the features' tests also run many."""
+
+import json
+import re
+import shlex
+import tomllib
+
+import click
+import pytest
+import yaml
+
+import quorate
+from quorate.gateway.resources.catalogue import CALLS
+from quorate.gateway.schema.problems import Problem
+from tests.manual.fragments import check_python
+from tests.manual.pages import PAGES, ROOT, blocks, prose, session, spans
+from tests.manual.shell import check_command, check_script, find_route, variables
+
+
+def check_session(text):
+    check_script("\n".join(command for command, _ in session(text)))
+
+
+def check_tokens(text):
+    (token,) = tomllib.loads(text)["token"]
+    source = (ROOT / "gateway/access/tokens.py").read_text()
+    assert all(f'"{name}"' in source for name in token)
+
+
+def check_helm_values(text):
+    values = yaml.safe_load((ROOT / "deploy/helm/quorate/values.yaml").read_text())
+    for section, given in yaml.safe_load(text).items():
+        assert given.keys() <= values[section].keys()
+        assert given.get("env", {}).keys() <= variables()
+
+
+def check_first_words(text, file):
+    """The block has only the instructions or settings that our own *file* has."""
+    first = re.compile(r"^\w+", re.MULTILINE)
+    assert set(first.findall(text)) <= set(first.findall((ROOT / file).read_text()))
+
+
+def check_folders(text):
+    top = ROOT
+    for indent, name in re.findall(r"^( *)(\w+)/", text, re.MULTILINE):
+        top = top if indent else ROOT / name
+        assert (top / name if indent else top).is_dir(), name
+
+
+def check_errors(text):
+    parents = {0: quorate.QuorateError}
+    for lines, name in re.findall(r"^(.*── )(\w+)", text, re.MULTILINE):
+        parents[len(lines)] = getattr(quorate, name)
+        assert issubclass(parents[len(lines)], parents[len(lines) - 4])
+
+
+def check_frames(text):
+    for name, parameters in re.findall(r'"call", \d+, "(\w+)", (.*)', text):
+        if name != "offer":  # It belongs to the connection, and has no route.
+            fields = {field.name for field in CALLS[name].body.shape.fields}
+            assert set(re.findall(r'"(\w+)":', parameters)) <= {"id", *fields}
+
+
+def check_celery_url(text):
+    source = (ROOT / "quorate/celery/address.py").read_text()
+    assert all(f'"{option}"' in source for option in re.findall(r"(\w+)=", text))
+
+
+def checked_on_a_node(_text):
+    """`test_running.py` compares these samples with real responses."""
+
+
+# The first entry that matches a block's language and beginning checks it.
+CHECKS = {
+    ("python", ""): check_python,
+    ("sh", ""): check_script,
+    ("console", "$ "): check_session,
+    ("json", '{"lease_token"'): lambda text: CALLS["add_steps"].body.shape.parse(json.loads(text)),
+    ("toml", "[[token]]"): check_tokens,
+    ("yaml", "workers:"): check_helm_values,
+    ("ini", ""): lambda text: check_first_words(text, "deploy/quorate-worker.service"),
+    ("dockerfile", ""): lambda text: check_first_words(text, "Dockerfile"),
+    ("", "quorate/"): check_folders,
+    ("", "QuorateError"): check_errors,
+    ("", "→"): check_frames,
+    ("", "quorates://"): check_celery_url,
+    ("", ("id: ", '{"entries"', '{"node_id"')): checked_on_a_node,
+}
+
+
+def check(language, text):
+    found = [each for key, each in CHECKS.items() if key[0] == language and text.startswith(key[1])]
+    assert found, "CHECKS has nothing for this block"
+    found[0](text)
+
+
+def check_span(span):
+    if request := re.match(r"(GET|PUT|POST|DELETE) (/(?!connect)[^ ?]+)", span):
+        find_route(*request.groups())
+    elif span.startswith(("quorate ", "make ", "python ", "pytest ")):
+        # A sentence may name an option without its value.
+        check_command([*shlex.split(span.partition(" >")[0]), "…"])
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_blocks_commands_and_requests_of_a_page_fit_the_api(page):
+    examples = [(check, *block) for block in blocks(page)]
+    examples += [(check_span, span) for span in spans(prose(page))]
+
+    for function, *example in examples:
+        try:
+            function(*example)
+        except Exception as error:
+            error.add_note(example[-1])
+            raise
+
+
+@pytest.mark.parametrize(
+    ("language", "text", "error"),
+    [
+        ("sh", "id=$(quorate queues set images --most 5)", click.NoSuchOption),
+        ("sh", "kubectl exec pod -- quorate cluster join", click.UsageError),
+        ("sh", "quorate worker --slots many", click.BadParameter),
+        ("sh", "curl 'localhost:5000/tasks?state=failed'", Problem),
+        ("sh", "curl localhost:5000/tasks -H 'Content-Type: application/json' -d '{}'", Problem),
+        ("python", "from quorate import job", AttributeError),
+        ("python", "handle.result(60)", TypeError),
+        ("python", "greet.using(countdown=5)", AssertionError),
+        ("python", "# examples/images.py\nimport missing", AssertionError),
+        ("ruby", "puts 1", AssertionError),
+    ],
+)
+def test_a_wrong_example_is_noticed(language, text, error):
+    with pytest.raises(error):
+        check(language, text)

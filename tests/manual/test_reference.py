@@ -1,0 +1,50 @@
+"""The Python reference has the real signatures, and leaves out no member."""
+
+import inspect
+import re
+
+import pytest
+
+import quorate
+from tests.manual.pages import prose, spans
+
+SECTIONS = {
+    section.partition("\n")[0]: spans(" ".join(re.findall(r"^\|(.*?)\|", section, re.MULTILINE)))
+    for section in prose("docs/reference/python-api.md").split("\n## ")[1:]
+}
+# Only a worker or a test passes these to a context.
+WIRING = {"on_checkpoint", "on_emit", "on_progress", "resources", "signals", "source", "workflow"}
+
+
+def name_in(entry):
+    return entry.removeprefix("await ").partition("(")[0]
+
+
+def written(name, function):
+    """The signature as the page writes it: without `self` and annotations."""
+    parameters = inspect.signature(function).parameters.values()
+    bare = [each.replace(annotation=each.empty) for each in parameters if each.name != "self"]
+    text = f"{name}{inspect.Signature(bare)}".replace("'", '"').replace("typing.", "")
+    return f"await {text}" if inspect.iscoroutinefunction(function) else text
+
+
+@pytest.mark.parametrize("heading", SECTIONS)
+def test_the_signatures_are_those_of_the_code(heading):
+    for entry in SECTIONS[heading]:
+        name = name_in(entry)
+        owner = quorate if heading in {name, "Declarations"} else getattr(quorate, heading)
+        member = getattr(owner, name)
+
+        assert entry == name or entry == written(name, member)
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["Context", "Handle", "Client", "Bucket", "BlockingHandle", "BlockingClient", "BlockingBucket"],
+)
+def test_every_member_is_listed(name):
+    heading = name.removeprefix("Blocking")
+
+    public = {member for member in dir(getattr(quorate, name)) if not member.startswith("_")}
+
+    assert public - WIRING == set(map(name_in, SECTIONS[heading])) - {heading}
