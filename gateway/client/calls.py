@@ -124,6 +124,7 @@ class TaskFilters(FailureFilters, total=False):
 
     status: Status
     signal: str  # The name of a signal on which the task is blocked.
+    needs_limit: str  # A limit that the task lists, if it has not ended.
 
 
 class ActionFilters(TaskFilters, total=False):

@@ -100,6 +100,11 @@ class LimitResponse(TypedDict):
     rate: ShownRate | None
     per: Literal["tenant"] | None
     in_use: Annotated[Count, "Units of this limit that running tasks use, summed over all tenants."]
+    waiting: Annotated[
+        Count,
+        "Pending tasks that list this limit, unless they wait for a key. With tasks of many "
+        "thousand tenants, only a part is counted.",
+    ]
     paused_until: Annotated[
         Time | None,
         "The end of the pause that a handler has asked for. With `per`, this is the pause of the "
@@ -278,6 +283,7 @@ def _shown(view: LimitView) -> LimitResponse:
         "rate": shown_rate(settings.rate),
         "per": "tenant" if settings.per_tenant else None,
         "in_use": view.in_use,
+        "waiting": view.waiting,
         "paused_until": timestamps.written(view.paused_until_ms),
         "paused_tenants": {name: timestamps.written(until_ms) for name, until_ms in tenants},
         "pauses": view.pauses,

@@ -157,7 +157,20 @@ KEY = Field("key", OPTIONS["key"].check, "Only tasks with this key.")
 ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this task submitted.")
 PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
 SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
-_RELATED = (QUEUE, TYPE, WORKER, CODE_VERSION, SCHEDULE, TENANT, KEY, ORIGIN, PARENT, SIGNAL)
+NEEDS_LIMIT = Field("needs_limit", check_name, "Only unfinished tasks that list this limit.")
+_RELATED = (
+    QUEUE,
+    TYPE,
+    WORKER,
+    CODE_VERSION,
+    SCHEDULE,
+    TENANT,
+    KEY,
+    ORIGIN,
+    PARENT,
+    SIGNAL,
+    NEEDS_LIMIT,
+)
 WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, TEXT, ERROR)
 PARAMETERS = (STATUS, *WITHOUT_STATUS)  # The query parameters of a list of tasks.
 # The fields in the body of an action.
@@ -197,6 +210,7 @@ def _filter_of(members: Members) -> TaskFilter:
         origin=members.get(ORIGIN, None),
         parent=members.get(PARENT, None),
         signal=members.get(SIGNAL, None),
+        needs_limit=members.get(NEEDS_LIMIT, None),
     )
 
 
@@ -469,6 +483,8 @@ async def _act(call: Call, action: _Action) -> Reply[ActionResponse]:
         await call.service.check_rules(OPTIONS["origin"].since, "an action with the filter origin")
     if command.filter.parent is not None or command.filter.signal is not None:
         await call.service.check_rules(STEPS_FROM, "an action with the filter parent or signal")
+    if command.filter.needs_limit is not None:
+        await call.service.check_rules(STEPS_FROM, "an action with the filter needs_limit")
     return await started(call, command)
 
 

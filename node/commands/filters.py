@@ -11,6 +11,9 @@ import click
 _DATE = "TIME"  # An RFC 3339 timestamp such as 2030-01-31T12:00:00Z, or just a date.
 _STATUS = click.option("--status", help="Only tasks with this status, for example failed.")
 _SIGNAL = click.option("--signal", metavar="NAME", help="Only tasks that wait for this signal.")
+_LIMIT = click.option(
+    "--needs-limit", metavar="NAME", help="Only unfinished tasks with this limit."
+)
 _OPTIONS = (
     click.option("--queue", help="Only tasks in this queue."),
     click.option("--type", help="Only tasks of this type."),
@@ -62,6 +65,7 @@ _NAMES = (
     "origin",
     "parent",
     "signal",
+    "needs_limit",
     "created_after",
     "created_before",
     "finished_after",
@@ -83,7 +87,7 @@ def filter_options(
             return command(**given)
 
         added = with_filters
-        for option in reversed((_STATUS, _SIGNAL, *_OPTIONS) if has_status else _OPTIONS):
+        for option in reversed((_STATUS, _SIGNAL, _LIMIT, *_OPTIONS) if has_status else _OPTIONS):
             added = option(added)
         return added
 

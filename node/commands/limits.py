@@ -14,7 +14,7 @@ from quorate.node.commands.options import client_options, rate
 from quorate.node.commands.output import print_object, print_table
 from quorate.node.terminal import echo
 
-COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "owners")
+COLUMNS = ("name", "concurrency", "rate", "per", "in_use", "waiting", "owners")
 
 COUNT = click.IntRange(1, COUNT_MAX)
 

@@ -36,7 +36,7 @@ _DEAD_A_STEP: Final = 250
 
 def classes_of(state: State, namespace: str, wanted: TaskFilter) -> list[TaskClass]:
     """The classes of the archived tasks that may match. This reads no block."""
-    if namespace != DEFAULT_NAMESPACE or wanted.signal is not None:
+    if namespace != DEFAULT_NAMESPACE or wanted.signal is not None or wanted.needs_limit:
         return []
     return [
         each

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from heapq import nsmallest
+from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine import calendar
@@ -22,6 +23,7 @@ from quorate.cluster.state_machine.scope import (
 from quorate.cluster.state_machine.state import State
 
 UNKNOWN_SHOWN_MS = 600_000  # How long an unknown limit is listed after its last task has started.
+LANES_MAX = 20_000  # How many lists of waiting tasks one query counts, for all its limits together.
 PAUSED_TENANTS_MAX = 20  # How many paused tenants the view of a limit names.
 
 
@@ -36,6 +38,7 @@ class LimitView(NamedTuple):
     # The end of the pause that concerns no single tenant, in calendar time.
     paused_until_ms: int | None = None
     paused_tenants: tuple[tuple[str, int], ...] = ()  # The first by name, with the end of each.
+    waiting: int = 0  # The pending tasks that list the limit, unless they wait for a key.
 
 
 class LimitPage(NamedTuple):
@@ -51,6 +54,7 @@ class GetLimit(Query[LimitView | None]):
 
     name: str
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +67,7 @@ class ListLimits(Query[LimitPage]):
     limit: int = 100
     cursor: str | None = None
     namespace: str = DEFAULT_NAMESPACE
+    sees: Sees | None = None
 
 
 class UnknownLimit(NamedTuple):
@@ -100,17 +105,17 @@ def list_unknown(state: State, query: ListUnknownLimits) -> tuple[UnknownLimit, 
     return tuple(sorted(uses))
 
 
-@answers(GetLimit, scope=no_queue, hides=Hides.NOTHING)
+@answers(GetLimit, scope=no_queue, hides=Hides.RECORDS)
 def get(state: State, query: GetLimit) -> LimitView | None:
     """The limit, if it is set."""
     limit = state.flow.by_key.get((query.namespace, query.name))
-    return None if limit is None else _view(state, limit)
+    return None if limit is None else _view(state, limit, query.sees, LANES_MAX)
 
 
-@answers(ListLimits, scope=no_queue, hides=Hides.NOTHING)
+@answers(ListLimits, scope=no_queue, hides=Hides.RECORDS)
 def list_page(state: State, query: ListLimits) -> LimitPage:
     """A page of the limits."""
-    found: list[LimitView] = []
+    found: list[Limit] = []
     is_more = False
     for limit in state.flow.listing.after((query.namespace, query.cursor or "")):
         if limit.key[0] != query.namespace:
@@ -118,11 +123,23 @@ def list_page(state: State, query: ListLimits) -> LimitPage:
         if len(found) == query.limit:
             is_more = True
             break
-        found.append(_view(state, limit))
-    return LimitPage(tuple(found), found[-1].name if is_more else None)
+        found.append(limit)
+    awaited = max(1, sum([limit.key in state.flow.sub_queues for limit in found]))
+    views = [_view(state, limit, query.sees, LANES_MAX // awaited) for limit in found]
+    return LimitPage(tuple(views), views[-1].name if is_more else None)
 
 
-def _view(state: State, limit: Limit) -> LimitView:
+def _waiting(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> int:
+    lanes = (
+        lane
+        for sub_queue in islice(state.flow.sub_queues.get(limit.key, ()), lanes_max)
+        if sees is None or sees(sub_queue.queue.name)
+        for lane in sub_queue.lanes.values()
+    )
+    return sum([len(lane.tasks) for lane in islice(lanes, lanes_max)])
+
+
+def _view(state: State, limit: Limit, sees: Sees | None, lanes_max: int) -> LimitView:
     in_use = sum([limiter.used for limiter in limit.limiters.values()])
     tenants = nsmallest(PAUSED_TENANTS_MAX, filter(None, limit.pauses))
     ends = [calendar.date_ms(state, limit.pauses[tenant].until_ms) for tenant in tenants]
@@ -134,4 +151,5 @@ def _view(state: State, limit: Limit) -> LimitView:
         pauses=len(limit.pauses),
         paused_until_ms=calendar.date_ms(state, limit.paused_until_ms(None)),
         paused_tenants=tuple(zip(tenants, ends, strict=True)),
+        waiting=_waiting(state, limit, sees, lanes_max),
     )

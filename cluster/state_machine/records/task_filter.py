@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from quorate.cluster.state_machine.model import BLOCKED, TaskStatus
+from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
 from quorate.cluster.state_machine.new_task import NO_EXTRAS, without_defaults
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 
@@ -42,6 +42,7 @@ class TaskFilter(NamedTuple):
     origin: str | None = None  # The task whose handler submitted the task.
     parent: str | None = None
     signal: str | None = None  # The name of a signal on which the task is blocked.
+    needs_limit: str | None = None  # A limit that the task lists, if it has not ended.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
@@ -71,7 +72,7 @@ class TaskFilter(NamedTuple):
     @property
     def surcharge(self) -> int:
         """What `select` may cost for each task, beyond the one unit of a simple filter."""
-        return 3 if len(self.meta) > 1 or self.signal is not None else 0
+        return 3 if len(self.meta) > 1 or self.signal is not None or self.needs_limit else 0
 
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
         """The tasks that match every field except `text` and `error`, in the same order.
@@ -94,6 +95,8 @@ class TaskFilter(NamedTuple):
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).key == self.key]
         if self.origin is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).origin == self.origin]
+        if self.needs_limit is not None:
+            tasks = [task for task in tasks if _needs(task, self.needs_limit)]
         if self.meta:
             tasks = _with_meta(tasks, self.meta)
         if worker_id is not None:
@@ -133,6 +136,10 @@ class TaskFilter(NamedTuple):
                 and (finished_before is None or task.run.finished_at_ms < finished_before)
             ]
         return tasks
+
+
+def _needs(task: Task, limit: str) -> bool:
+    return task.status not in FINAL and limit in dict(task.spec.limits)
 
 
 def _awaits(task: Task, signal: str) -> bool:

@@ -146,6 +146,7 @@ FILTERS = st.builds(
     origin=st.sampled_from([None] * 9 + ["t0"]),
     parent=st.none(),
     signal=st.none(),
+    needs_limit=st.none(),
 )
 ACTIONS = st.builds(
     ActOnTasks,
