@@ -231,6 +231,7 @@ class BlockingClient(BlockingSchedules):
     failures = blocking(Client.failures)
     retry_tasks = blocking(Client.retry_tasks)
     cancel_tasks = blocking(Client.cancel_tasks)
+    delete_task = blocking(Client.delete_task)
     delete_tasks = blocking(Client.delete_tasks)
     count_tasks = blocking(Client.count_tasks)
     workers = blocking(Client.workers)

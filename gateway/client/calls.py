@@ -213,6 +213,10 @@ class Pages(Calls):
         start = {} if from_step is None else {"from": from_step}
         return await self.call("retry", {"id": task_id, **start})
 
+    async def delete_task(self, task_id: str) -> None:
+        """Delete a task permanently, unless it is running."""
+        await self.call("delete_task", {"id": task_id})
+
     async def signal(
         self,
         task_id: str,

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.step_values import STEPS_FROM
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,
+    DeleteTask,
     Retry,
     Submit,
     Submitted,
@@ -50,7 +51,7 @@ from quorate.gateway.schema import field_types, metrics, openapi, positions, que
 from quorate.gateway.schema.field_types import Schema
 from quorate.gateway.schema.fields import Field, Members, Shape
 from quorate.gateway.schema.headers import listed
-from quorate.gateway.schema.outcomes import INDEX, known, read_headers, write_headers
+from quorate.gateway.schema.outcomes import INDEX, known, read_headers, succeeded, write_headers
 from quorate.gateway.schema.preferences import MINIMAL
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import READING, STALE, WAIT_SECONDS_MAX, Reading
@@ -70,6 +71,7 @@ from quorate.gateway.schema.responses import (
     Reply,
     Seconds,
     Status,
+    SuccessResponse,
     one_of,
 )
 from quorate.gateway.schema.retry_safety import RetrySafety
@@ -457,6 +459,19 @@ async def retry(call: Call, task_id: str, body: Members) -> Reply[MovedTaskRespo
     if body.has(FROM_STEP):
         await call.service.check_rules(STEPS_FROM, "a retry from a step")
     return await moved(call, Retry(task_id, from_step=body.get(FROM_STEP, None)))
+
+
+@resource.route(
+    "POST",
+    "/{id}/delete",
+    roles=OPERATE,
+    scope=OWN_QUEUES,
+    retry=RetrySafety.NEVER,
+    problems=["task_unknown", "not_removable", "upgrade_pending"],
+)
+async def delete_task(call: Call, task_id: str) -> Reply[SuccessResponse]:
+    """Delete a task permanently, unless it is running."""
+    return succeeded(await call.service.propose(DeleteTask(task_id)))
 
 
 async def moved(call: Call, command: Command[Accepted | Refused]) -> Reply[MovedTaskResponse]:

@@ -36,13 +36,13 @@ class _Action(NamedTuple):
 
     name: Literal["cancel", "retry", "delete"]
     done: str
-    one: Callable[[Client, str], Awaitable[Object]] | None
+    one: Callable[[Client, str], Awaitable[Object | None]]
     many: Callable[..., Awaitable[str]]
 
 
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
 _RETRY = _Action("retry", "retried", Client.retry, Client.retry_tasks)
-_DELETE = _Action("delete", "deleted", None, Client.delete_tasks)
+_DELETE = _Action("delete", "deleted", Client.delete_task, Client.delete_tasks)
 
 
 @click.command(short_help="Cancel tasks.")
@@ -94,6 +94,7 @@ def retry(*, from_step: str | None, **given: Any) -> int:
 
 
 @click.command(short_help="Delete tasks permanently.")
+@_ids
 @filter_options()
 @_all
 @_dry_run
@@ -101,8 +102,8 @@ def retry(*, from_step: str | None, **given: Any) -> int:
 @wait_option
 @client_options
 def delete(**given: Any) -> int:
-    """Permanently delete all tasks that match the filters, except running ones."""
-    return _run(_DELETE, task_ids=(), **given)
+    """Permanently delete the tasks with these IDs, or that match the filters, except running ones."""
+    return _run(_DELETE, **given)
 
 
 def _run(
@@ -121,15 +122,13 @@ def _run(
     if chosen["all"]:
         filters = {**filters, "all": True}
     if bool(task_ids) == bool(filters):
-        what = "filters or --all" if action.one is None else "either IDs, or filters or --all"
-        raise click.UsageError(f"give {what}")
+        raise click.UsageError("give either IDs, or filters or --all")
     if task_ids and dry_run:
         raise click.UsageError("--dry-run requires filters or --all")
 
     async def work(client: Client) -> int:
-        if action.one is not None and task_ids:
-            one = action.one
-            return await each(task_ids, lambda id_: one(client, id_), wants_json=wants_json)
+        if task_ids:
+            return await each(task_ids, partial(action.one, client), wants_json=wants_json)
         if dry_run or not yes:
             count = await client.count_tasks(action.name, **filters)
             if dry_run:

@@ -78,6 +78,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
     CompleteBatch,
+    DeleteTask,
     Fail,
     Release,
     RemoveDead,
@@ -248,6 +249,7 @@ WRITTEN = {
     ReportMatches("o", (1,), (2,)): "9530a16f91019102a764656661756c74",
     Signal("a", "go", b"d", "json", "i"): "972fa161a2676fc40164a46a736f6ea169a764656661756c74",
     Cancel("a", force=True): "940aa161a764656661756c74c3",
+    DeleteTask("a"): "933ca161a764656661756c74",
     Retry("a", from_step="s#1"): "940ba161a764656661756c74a3732331",
     Fail("a", 1, "", is_cancelled=True): "9c07a16101a0c3a764656661756c74c3c0c0c3c0c3",
     Register("w", "me", (), (), (), 1, "n1", runs_steps=True): (

@@ -189,6 +189,15 @@ class Removed(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class DeleteTask(Command[Removed | Refused]):
+    """Remove one task permanently, unless it is running."""
+
+    op: ClassVar[str] = "delete_task"
+    task_id: str
+    namespace: str = DEFAULT_NAMESPACE
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveDead(Command[Removed | Refused]):
     """Remove one dead letter permanently."""
 

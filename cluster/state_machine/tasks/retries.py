@@ -1,4 +1,4 @@
-"""Retrying ended tasks and removing dead letters on request."""
+"""Retrying ended tasks and deleting tasks on request."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
+    DeleteTask,
     Removed,
     RemoveDead,
     Retry,
@@ -96,6 +97,20 @@ def remove_dead(state: State, command: RemoveDead) -> Removed | Refused:
             f"task {task.id} is {what}: only a dead letter is removed",
             ("not_removable", task.id, task.status),
         )
+
+    restoring.restore(state, task)
+    transitions.delete(state, task)
+    return Removed(task.id)
+
+
+@handles(DeleteTask, code=60, since=4, traffic=UPKEEP, scope=of_task, describe=all_fields)
+def delete_task(state: State, command: DeleteTask) -> Removed | Refused:
+    """Remove a task permanently, as a bulk deletion would."""
+    task = lookups.named_task(state, command.namespace, command.task_id)
+    if task is None:
+        return leases.unknown(command.task_id)
+    if task.status is TaskStatus.PROCESSING:
+        return Refused(Refusal.NOT_REMOVABLE, f"task {task.id} is running: cancel it first")
 
     restoring.restore(state, task)
     transitions.delete(state, task)

@@ -21,6 +21,7 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     declined = quorate.run("cancel", "--queue", queue, given="n\n")
     cancelled = quorate.run("cancel", "--queue", queue, "--text", "declined", "--yes")
     retried = quorate.run("retry", "--queue", queue, "--status", "cancelled")
+    by_id = quorate.run("delete", first)
     deleted = quorate.run("delete", "--queue", queue, given="y\n")
 
     assert [task["id"] for task in found] == [third, first]
@@ -30,7 +31,8 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     assert declined.returncode != 0
     assert cancelled.stdout == "2 tasks cancelled\n"
     assert retried.stdout == "2 tasks retried\n"
-    assert deleted.stdout == "3 tasks deleted\n"
+    assert by_id.stdout == f"{first}  removed\n"
+    assert deleted.stdout == "2 tasks deleted\n"
     assert quorate.told("failures", "--queue", queue) == []
 
 

@@ -31,6 +31,7 @@ from quorate.cluster.state_machine.store.commands import PutKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     CompleteBatch,
+    DeleteTask,
     RemoveDead,
     Retry,
     SetKeyRetention,
@@ -115,6 +116,19 @@ def test_a_repeated_submission_or_result_leaves_the_task_in_the_archive(driver):
     assert driver.submit("a", payload=b"1").refusal is Refusal.ID_CONFLICT
     assert driver.do(CompleteBatch((("a", 1, b"r"), ("b", 1, b"r")))).refused == (1,)
     assert driver.is_archived("a")
+
+
+def test_any_task_but_a_running_one_can_be_deleted_by_its_id(driver):
+    end(driver, "archived", "kept")
+    driver.submit("running")
+    driver.submit("waiting", queue="other")
+    assert driver.is_archived("archived")
+
+    for task_id in ("archived", "waiting"):
+        assert driver.do(DeleteTask(task_id)).task_id == task_id
+        assert driver.do(DeleteTask(task_id)).refusal is Refusal.TASK_UNKNOWN
+    assert driver.do(DeleteTask("running")).refusal is Refusal.NOT_REMOVABLE
+    assert driver.status("kept") == "completed"
 
 
 def test_a_row_is_not_used_after_its_task_was_deleted(driver):
