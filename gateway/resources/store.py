@@ -330,7 +330,7 @@ async def _read_changes(
 
 # Lists.
 
-KEY_PAGING = queries.Paging("k", _KEY_PATTERN, str, queries.LIST_LIMIT)
+KEY_PAGING = queries.paging_by_text("k", characters_max=KEY_CHARACTERS_MAX)
 BUCKET_PAGING = queries.paging_by_name("b")
 PREFIX = Field(
     "prefix",

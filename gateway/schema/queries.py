@@ -102,10 +102,17 @@ class Paging(Generic[C]):
     """The parameters and cursors of one list.
 
     Each list's cursors have their own prefix, so that cursors of other lists are refused. Clients
-    must treat cursors as opaque, so their format can change.
+    must treat cursors as opaque, so their format can change. A cursor needs no escaping in a URL.
     """
 
-    def __init__(self, prefix: str, pattern: str, convert: Callable[[str], C], limit: int) -> None:
+    def __init__(
+        self,
+        prefix: str,
+        pattern: str,
+        convert: Callable[[str], C],
+        write: Callable[[C], str],
+        limit: int,
+    ) -> None:
         def read(value: object) -> C:
             if isinstance(value, str) and re.fullmatch(prefix + pattern, value):
                 return convert(value.removeprefix(prefix))
@@ -113,6 +120,7 @@ class Paging(Generic[C]):
 
         check = Check(read, {"type": "string", "pattern": f"^{prefix}{pattern}$"})
         self._prefix = prefix
+        self._write: Callable[[C], str] = write
         self._limit = limit
         self._cursor: Field[C] = Field("cursor", check, "The `next` value of the previous page.")
         self.fields: tuple[Field[Any], ...] = (LIMIT, self._cursor, *FRESHNESS)
@@ -127,14 +135,25 @@ class Paging(Generic[C]):
         """The `next` of a response."""
         if cursor is None:
             return None
-        return self._prefix + (cursor if isinstance(cursor, str) else f"{cursor:x}")
+        return self._prefix + self._write(cursor)
 
 
 def paging_by_name(prefix: str) -> Paging[str]:
     """A list that is sorted by name. The size of a page defaults to the maximum."""
-    return Paging(prefix, "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}", str, LIST_LIMIT_MAX)
+    return Paging(prefix, "[A-Za-z0-9][A-Za-z0-9._:-]{0,127}", str, str, LIST_LIMIT_MAX)
 
 
 def paging_by_number(prefix: str, *, limit: int) -> Paging[int]:
     """A list whose cursors are numbers. *limit* is the default size of a page."""
-    return Paging(prefix, "[0-9a-f]{1,15}", lambda digits: int(digits, 16), limit)
+    return Paging(prefix, "[0-9a-f]{1,15}", lambda digits: int(digits, 16), "{:x}".format, limit)
+
+
+def paging_by_text(prefix: str, *, characters_max: int) -> Paging[str]:
+    """A list that is sorted by any text. Its cursors have the text's UTF-8 in hexadecimal."""
+    return Paging(
+        prefix,
+        f"([0-9a-f]{{2}}){{1,{4 * characters_max}}}",
+        lambda digits: bytes.fromhex(digits).decode(errors="replace"),
+        lambda text: text.encode().hex(),
+        LIST_LIMIT,
+    )

@@ -10,6 +10,7 @@ import pytest_asyncio
 from yarl import URL
 
 from quorate import BlockingClient, Client, InvalidRequest, RequestRefused, Written
+from quorate.gateway.resources.store import KEY_CHARACTERS_MAX
 from quorate.node.local.cluster import wait_until
 from tests.gateway.calls import call
 from tests.gateway.conftest import serve_replica
@@ -182,3 +183,15 @@ async def test_a_blocking_bucket_outlives_the_name_of_its_client(url, client, qu
 
     assert await asyncio.to_thread(work) == ([1], [1], 1)
     assert {"name": queue, "count": 1, "bytes": 2} in await client.buckets()
+
+
+async def test_a_cursor_can_be_pasted_into_a_url(bucket, http):
+    keys = sorted(["a+b", "a b", "a&b", "a#b", "a%41", "😀" * KEY_CHARACTERS_MAX, "😁"])
+    for key in keys:
+        await bucket.put(key, 1)
+
+    cursor = ""
+    for key in keys:
+        _, page = await call(http, "GET", f"/store/{bucket.name}?limit=1{cursor}")
+        assert [entry["key"] for entry in page["entries"]] == [key]
+        cursor = f"&cursor={page['next']}"
