@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import sys
+import threading
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -34,6 +35,7 @@ from quorate.gateway.client.schedules import BlockingSchedules
 from quorate.gateway.client.store import BlockingBucket
 from quorate.gateway.client.submissions import Submission, SubmitOptions, Submittable, submission_of
 from quorate.gateway.client.topics import Message
+from quorate.gateway.schema.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -73,7 +75,7 @@ class BlockingHandle(Generic[R]):
         """Whether the id or idempotency key was already known, so that no new task was created."""
         return self._original.is_duplicate
 
-    def result(self, *, timeout: float | None = None) -> R:
+    def result(self, *, timeout: Duration | None = None) -> R:
         """Wait until the task has ended and return its result, as `Handle.result` does."""
         return self._portal.run(self._original.result(timeout=timeout))
 
@@ -115,7 +117,7 @@ class BlockingClient(BlockingSchedules):
         self,
         urls: str | Iterable[str] | None = None,
         *,
-        patience_seconds: float | None = None,
+        patience_seconds: Duration | None = None,
         traceparent: Callable[[], str | None] | None = None,
         token: str | None = None,
         ca_file: str | Path | None = None,
@@ -284,9 +286,10 @@ def keep_open_at_exit(client: BlockingClient) -> None:
 
 
 class _WarningPortal(Portal):
-    """Warns when a call first blocks a running event loop."""
+    """Warns when a call first blocks a running event loop, and ends daemon threads at exit."""
 
     _has_warned = False
+    is_exiting = False
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         if not self._has_warned and asyncio._get_running_loop() is not None:
@@ -296,7 +299,12 @@ class _WarningPortal(Portal):
             except RuntimeWarning:  # The program has turned warnings into errors.
                 work.close()
                 raise
-        return super().run(work)
+        try:
+            return super().run(work)
+        except Exception:
+            if self.is_exiting and threading.current_thread().daemon:
+                raise SystemExit from None  # This ends a thread without a traceback.
+            raise
 
 
 def _level_of_program() -> int:
@@ -322,4 +330,5 @@ def _close_all() -> None:
     this module therefore run first, and can still use their clients.
     """
     for client in list(_clients):
+        client._portal.is_exiting = True
         client.close()

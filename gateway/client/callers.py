@@ -20,6 +20,7 @@ from quorate.gateway.client.failover import PATIENCE_SECONDS, Caller
 from quorate.gateway.client.middleware import Middleware, Outgoing
 from quorate.gateway.client.rotation import Rotation
 from quorate.gateway.client.traces import traced, with_traceparent
+from quorate.gateway.schema.timestamps import seconds_to_wait
 
 _ByLoop = dict[asyncio.AbstractEventLoop, Caller]
 
@@ -28,12 +29,13 @@ class Callers:
     """The callers for one cluster. Their connections close when this object is collected."""
 
     def __init__(self, settings: ClientSettings) -> None:
-        patience_seconds = settings.options.get("patience_seconds")
+        given = settings.options.get("patience_seconds")
+        patience = PATIENCE_SECONDS if given is None else seconds_to_wait("patience_seconds", given)
         self._new_caller = partial(
             Caller,
             settings.urls,
             Rotation(settings.urls),
-            patience_seconds=PATIENCE_SECONDS if patience_seconds is None else patience_seconds,
+            patience_seconds=patience,
             credentials=settings.credentials,
         )
         self.middleware: list[Middleware[Outgoing]] = [before_submit, traced]

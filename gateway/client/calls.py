@@ -15,7 +15,7 @@ from quorate.gateway.client.callers import Callers, DefaultCallers
 from quorate.gateway.client.events import EventSource
 from quorate.gateway.client.failover import ANSWER_SECONDS, Caller, Object
 from quorate.gateway.client.large_values import download
-from quorate.gateway.schema.timestamps import PointInTime, of_caller
+from quorate.gateway.schema.timestamps import Duration, PointInTime, of_caller, seconds_to_wait
 from quorate.gateway.wire.ids import new_id
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class Calls:
         name: str,
         body: Mapping[str, object] = _NOTHING,
         *,
-        wait: float = 0,
+        wait: Duration = 0,
         patience_seconds: float | None = None,
         after_index: int | None = None,
         answer_seconds: float = ANSWER_SECONDS,
@@ -58,7 +58,7 @@ class Calls:
             name,
             body,
             extras=extras,
-            wait=wait,
+            wait=seconds_to_wait("wait", wait) if wait else 0,
             patience_seconds=patience_seconds,
             answer_seconds=answer_seconds,
         )
@@ -163,7 +163,7 @@ class Pages(Calls):
 
     # Tasks.
 
-    async def task(self, task_id: str, *, wait: float = 0) -> Object:
+    async def task(self, task_id: str, *, wait: Duration = 0) -> Object:
         """Return a task. With *wait*, wait up to that many seconds until it has ended."""
         return await self.call("task", {"id": task_id}, wait=wait)
 
@@ -236,7 +236,7 @@ class Pages(Calls):
         return await self.call("signal", {"task_id": task_id, **signal})
 
     async def steps_page(
-        self, task_id: str, *, cursor: str | None = None, wait: float = 0
+        self, task_id: str, *, cursor: str | None = None, wait: Duration = 0
     ) -> Object:
         """Return the steps that were added or ended after *cursor*, or *wait* for a change."""
         return await self.call("steps", {"id": task_id, "cursor": cursor}, wait=wait)

@@ -29,6 +29,7 @@ from quorate.gateway.client.topics import Topics
 from quorate.gateway.client.urls import parse_urls
 from quorate.gateway.client.work import Work
 from quorate.gateway.schema.preferences import MINIMAL
+from quorate.gateway.schema.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.sendable import Sendable
@@ -47,7 +48,7 @@ class Client(Pages, Queues, FlowControl, Schedules, Buckets, Statistics, Topics,
         self,
         urls: str | Iterable[str] | None = None,
         *,
-        patience_seconds: float | None = None,
+        patience_seconds: Duration | None = None,
         traceparent: Callable[[], str | None] | None = None,
         token: str | None = None,
         ca_file: str | Path | None = None,

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, Unpack, cast
 from quorate.cluster.errors import ConfigurationError
 from quorate.gateway.client.credentials import Credentials
 from quorate.gateway.client.urls import parse_urls
+from quorate.gateway.schema.timestamps import Duration
 
 if TYPE_CHECKING:
     from quorate.gateway.client.submissions import Submission
@@ -34,7 +35,7 @@ BeforeSubmit = Callable[["Submission[Any]"], "Submission[Any] | None"]
 class ClientOptions(TypedDict, total=False):
     """The keyword arguments of `Client`."""
 
-    patience_seconds: float | None
+    patience_seconds: Duration | None
     traceparent: Callable[[], str | None] | None
     token: str | None
     ca_file: str | Path | None

@@ -21,6 +21,7 @@ from quorate.gateway.client.following import (
     changes,
     output_pages,
 )
+from quorate.gateway.schema.timestamps import Duration, seconds_to_wait
 from quorate.gateway.wire.annotations import Annotation, Misfit
 
 if TYPE_CHECKING:
@@ -82,11 +83,11 @@ class Handle(Generic[R]):
         """Return the task's current status."""
         return str((await self.task())["status"])
 
-    async def result(self, *, timeout: float | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
+    async def result(self, *, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - Part of the API.
         """Wait until the task has ended and return its result.
 
-        *timeout* is in seconds. If no node can be reached, the client keeps retrying until the
-        timeout.
+        *timeout* is seconds or a `timedelta`. If no node can be reached, the client keeps retrying
+        until the timeout.
 
         Raises:
             TaskFailed, TaskCancelled, TaskExpired: the task ended without a result.
@@ -109,15 +110,16 @@ class Handle(Generic[R]):
             log.warning("the result of task %s was not converted: it %s", self.id, error)
             return result
 
-    async def ended(self, *, timeout: float | None = None) -> Object:  # noqa: ASYNC109 - As in `result`.
+    async def ended(self, *, timeout: Duration | None = None) -> Object:  # noqa: ASYNC109 - As in `result`.
         """Wait until the task has ended, successfully or not, and return it.
 
         Raises:
             TimeoutError: the task has not ended yet, or no node could be reached.
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
+        seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
         with waits.get()(self.id):
-            return await self._ended(timeout)
+            return await self._ended(seconds)
 
     async def _ended(self, timeout: float | None) -> Object:  # noqa: ASYNC109 - As in `result`.
         if timeout is None:

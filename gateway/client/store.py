@@ -12,7 +12,7 @@ from quorate.gateway.client.blocking_methods import blocking, iterating
 from quorate.gateway.client.calls import PAGE_LIMIT, Calls
 from quorate.gateway.client.failover import Object
 from quorate.gateway.client.following import WAIT_SECONDS
-from quorate.gateway.schema.timestamps import in_seconds
+from quorate.gateway.schema.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.gateway.wire.ids import new_id
 
 if TYPE_CHECKING:
@@ -92,29 +92,32 @@ class Bucket:
             "evictable": evictable,
             "final": final,
         }
-        answer = await self._write("put_key", key=key, value=value, **options)
+        answer = await self._write("put_key", key=_checked(key), value=value, **options)
         return Written(
             answer["stored"], answer["version"], answer["count"], answer.get("value", value)
         )
 
     async def delete(self, key: str, *, if_version: int | None = None) -> bool:
         """Delete a key. Returns False if it is missing, or does not have *if_version*."""
-        return bool((await self._write("delete_key", key=key, if_version=if_version))["deleted"])
+        return bool(
+            (await self._write("delete_key", key=_checked(key), if_version=if_version))["deleted"]
+        )
 
     async def clear(self) -> None:
         """Delete all keys, up to 1,000 at a time."""
         while (await self._write("clear_bucket"))["count"]:
             pass
 
-    async def get(self, key: str, *, wait: float = 0) -> Entry | None:
+    async def get(self, key: str, *, wait: Duration = 0) -> Entry | None:
         """Return a key, or None if it still does not exist after *wait* seconds."""
-        return next(iter(await self.changes({key: 0}, wait=wait)), None)
+        return next(iter(await self.changes({_checked(key): 0}, wait=wait)), None)
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
         """Return those of *keys* that exist. Up to 1,000 keys and 4 MiB are read atomically."""
         if isinstance(keys, str):
             raise TypeError(f"keys must be a list of keys, not the text {keys[:64]!r}")
-        return {entry.key: entry for entry in await self.changes(dict.fromkeys(keys, 0))}
+        missing = dict.fromkeys(map(_checked, keys), 0)
+        return {entry.key: entry for entry in await self.changes(missing)}
 
     async def entries(self, prefix: str = "") -> AsyncGenerator[Entry, None]:
         """Yield the keys that begin with *prefix*, in order."""
@@ -133,20 +136,18 @@ class Bucket:
 
         Of several quick changes, only the last may appear.
         """
-        known: dict[str, int | None] = dict.fromkeys((key, *keys))
+        known: dict[str, int | None] = dict.fromkeys(map(_checked, (key, *keys)))
         while True:
             for entry in await self.changes(known, wait=WAIT_SECONDS):
                 known[entry.key] = entry.version
                 yield entry
 
-    async def changes(self, known: Mapping[str, int | None], *, wait: float = 0) -> list[Entry]:
+    async def changes(self, known: Mapping[str, int | None], *, wait: Duration = 0) -> list[Entry]:
         """Return the keys that do not have the *known* versions. Wait *wait* seconds for one."""
-        keys: Iterable[object] = known
-        if wrong := [key for key in keys if not isinstance(key, str)]:
-            raise TypeError(f"a key must be a text, not {wrong[0]!r:.64}")
-        pairs, now = list(known.items()), asyncio.get_running_loop().time
+        pairs = [(_checked(key), version) for key, version in known.items()]
+        now = asyncio.get_running_loop().time
         parts = [dict(pairs[at : at + PAGE_LIMIT]) for at in range(0, len(pairs), PAGE_LIMIT)]
-        until = now() + wait
+        until = now() + seconds_to_wait("wait", wait)
         while True:
             found = await self._read_parts(parts, min(max(until - now(), 0), WAIT_SECONDS))
             if found or not parts or not now() < until:
@@ -206,6 +207,12 @@ class BlockingBucket:
     count = blocking(Bucket.count)
     watch = iterating(Bucket.watch)
     changes = blocking(Bucket.changes)
+
+
+def _checked(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"a key must be a text, not {key!r:.64}")
+    return key
 
 
 def _entry_of(entry: Object) -> Entry:

@@ -34,7 +34,7 @@ class Work(Calls):
         """Register a worker, described by its name, queues, types, tags and slots."""
         return await self.call("register", {"id": new_id(), **session})
 
-    async def lease(self, worker_id: str, *, slots: int = 1, wait: float = 0) -> list[Object]:
+    async def lease(self, worker_id: str, *, slots: int = 1, wait: Duration = 0) -> list[Object]:
         """Lease up to *slots* tasks. Waits up to *wait* seconds; the list may be empty."""
         body = {"id": worker_id, "max": slots, "request_id": new_id()}
         leased: list[Object] = (await self.call("lease", body, wait=wait))["tasks"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
@@ -90,3 +91,17 @@ def of_caller(moment: PointInTime) -> str:
 def in_seconds(value: Any) -> Any:
     """A `timedelta` as a number of seconds. Everything else is passed on unchanged."""
     return value.total_seconds() if isinstance(value, timedelta) else value
+
+
+def seconds_to_wait(name: str, duration: object) -> float:
+    """The argument *name* of a call that waits, in seconds. A time in the past means no wait.
+
+    Raises:
+        TypeError, ValueError: it is no duration.
+    """
+    seconds = in_seconds(duration)
+    if not hasattr(seconds, "__float__"):
+        raise TypeError(f"{name} must be seconds or a timedelta, not {duration!r:.64}")
+    if math.isnan(seconds):
+        raise ValueError(f"{name} must be seconds or a timedelta, not nan")
+    return max(0.0, float(seconds))

@@ -28,7 +28,7 @@ from quorate.gateway.client.defaults import cluster_of_test
 from quorate.gateway.client.portal import Portal
 from quorate.gateway.client.relays import flush_relays, stop_relays
 from quorate.gateway.resources.submit_defaults import SubmitDefaults
-from quorate.gateway.schema.timestamps import Duration, in_seconds
+from quorate.gateway.schema.timestamps import Duration, in_seconds, seconds_to_wait
 from quorate.gateway.server.listener import serve
 from quorate.node.testing.clock import Clock
 from quorate.node.testing.declared import create_queues, create_schedules
@@ -144,7 +144,7 @@ class MemoryCluster:
         return self._node_portal.run(self._history.submitted(handler))
 
     def run_until_idle(
-        self, *, raise_failures: bool = True, timeout: float | None = IDLE_SECONDS
+        self, *, raise_failures: bool = True, timeout: Duration | None = IDLE_SECONDS
     ) -> None:
         """Wait until the served handlers have run all tasks that are due, and their retries.
 
@@ -158,7 +158,8 @@ class MemoryCluster:
         """
         __tracebackhide__ = True
         on_node = self._node_portal.run
-        until = on_node(self._begin_waiting(timeout))
+        seconds = None if timeout is None else seconds_to_wait("timeout", timeout)
+        until = on_node(self._begin_waiting(seconds))
         changes = self._settle(until, skips_long_runs=False)
         while on_node(self._skip_towards_retry(changes)):
             changes = self._settle(until, skips_long_runs=False)

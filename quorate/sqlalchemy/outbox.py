@@ -21,6 +21,7 @@ from quorate.gateway.client.client import Client
 from quorate.gateway.client.outbox_rows import TABLE, Row, new_row
 from quorate.gateway.client.relays import FLUSH_SECONDS, Relay, relay_of
 from quorate.gateway.client.submissions import Submission
+from quorate.gateway.schema.timestamps import Duration, seconds_to_wait
 from quorate.gateway.wire.ids import normalized, unix_ms_of, wall_ms
 from quorate.sqlalchemy.store import Executed, TableStore, table_in
 
@@ -136,12 +137,13 @@ class Outbox:
         """`deliver`, without blocking the event loop."""
         await asyncio.to_thread(self.deliver, task_id)
 
-    def flush(self, *, timeout: float = FLUSH_SECONDS) -> bool:
+    def flush(self, *, timeout: Duration = FLUSH_SECONDS) -> bool:
         """Wait until the tasks that this process has committed are submitted or refused.
 
         Returns False if some still wait after *timeout* seconds.
         """
-        return self._relay(self._engine).flush(timeout, with_retries=True)
+        seconds = seconds_to_wait("timeout", timeout)
+        return self._relay(self._engine).flush(seconds, with_retries=True)
 
     def waiting(self, *, limit: int = 1_000) -> list[WaitingRow]:
         """Return the oldest rows that are neither refused nor deleted yet."""

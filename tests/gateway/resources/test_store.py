@@ -195,3 +195,11 @@ async def test_a_cursor_can_be_pasted_into_a_url(bucket, http):
         _, page = await call(http, "GET", f"/store/{bucket.name}?limit=1{cursor}")
         assert [entry["key"] for entry in page["entries"]] == [key]
         cursor = f"&cursor={page['next']}"
+
+
+@pytest.mark.parametrize("key", [5, None, ["a"]])
+async def test_each_method_names_a_key_that_is_no_text(bucket, key):
+    reads = bucket.get(key), bucket.get_many([key]), anext(bucket.watch(key))
+    for each in (*reads, bucket.put(key, 1), bucket.delete(key)):
+        with pytest.raises(TypeError, match="a key must be a text, not"):
+            await each
