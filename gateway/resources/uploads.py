@@ -142,6 +142,8 @@ async def read_chunk(
     if chunk.content is None:
         step = "" if query.step is None else f"step {query.step!r} of "
         what = f"chunk {query.number}" if chunk.chunks else "result"
+        if query.step is not None and "#" not in query.step:
+            what += f"; a name that was used twice needs its number, as in {query.step}#1"
         raise Problem("result_unknown", f"{step}task {query.task_id} has no {what}")
     return cast("Answered[Chunk]", answered)
 

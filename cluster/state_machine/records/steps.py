@@ -215,6 +215,12 @@ class Steps:
             (_CANCELLED, self.cancelled),
         )
 
+    def named(self, name: str) -> Step | None:
+        """The step that a user means. A name that was used only once needs no number."""
+        if name in self.by_name or f"{name}#2" in self.by_name:
+            return self.by_name.get(name)
+        return self.by_name.get(f"{name}#1")
+
     def next_signal(self, name: str) -> str:
         """The name of the step that the next signal of this *name* becomes."""
         counts = self.signal_counts

@@ -57,7 +57,7 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
             Refusal.NOT_RETRYABLE, f"task {task.id} is a child: retry its parent {parent}"
         )
     own, name = steps_of(task), command.from_step
-    start = None if own is None or name is None else own.by_name.get(name)
+    start = None if own is None or name is None else own.named(name)
     if name is not None and start is None:
         detail = f"from: task {task.id} has no step {name!r}{_suggestion(task, name)}"
         return Refused(Refusal.STEP_UNKNOWN, detail)

@@ -60,7 +60,7 @@ def get_chunk(state: State, query: GetChunk) -> Chunk | None:
 def _body_of(task: Task, query: GetChunk) -> StepOutcome:
     if query.step is not None:
         own = steps_of(task)
-        step = None if own is None else own.by_name.get(query.step)
+        step = None if own is None else own.named(query.step)
         return StepOutcome() if step is None or step.outcome is None else step.outcome
     if not query.is_result:
         return StepOutcome(task.payload, task.spec.content_type)

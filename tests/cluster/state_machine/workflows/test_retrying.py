@@ -6,6 +6,7 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.commands import RetryDead
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
+from quorate.cluster.state_machine.uploads.queries import GetChunk
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep
 
@@ -174,7 +175,7 @@ def test_a_retry_replaces_what_was_emitted_about_a_discarded_dependency(driver):
 @pytest.mark.parametrize(
     ("names", "advice"),
     [
-        (["f#1", "reserve#1"], "such as 'reserve#1'"),
+        (["reserve#1", "reserve#2"], "such as 'reserve#1'"),
         (["f#1", "g#1"], "its first steps are 'f#1', 'g#1'"),
         ([], "no other steps"),
     ],
@@ -183,3 +184,10 @@ def test_a_retry_from_an_unknown_step_says_which_steps_exist(driver, names, advi
     fail_after(driver, *map(saved, names))
 
     assert driver.do(Retry("a", from_step="reserve")).detail.endswith(advice)
+
+
+def test_a_step_that_was_used_once_needs_no_number(driver):
+    fail_after(driver, saved("reserve#1"))
+
+    assert driver.machine.answer(GetChunk("a", 0, True, "reserve")).content is not None
+    assert driver.do(Retry("a", from_step="reserve")).task_id == "a"

@@ -103,7 +103,7 @@ def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     settle(quorate_cluster)
     assert (handle.status(), calls) == ("failed", ["charge", "release"])
     assert "retry with `from`" in handle.task()["error"]
-    handle.retry(from_step="reserve#1")
+    handle.retry(from_step="reserve")
     settle(quorate_cluster)
 
     assert (handle.status(), calls[2:], len(keys)) == ("completed", ["charge", "ship"], 2)
