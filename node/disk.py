@@ -16,6 +16,7 @@ from quorate.cluster.errors import ConfigurationError, StorageError
 from quorate.cluster.raft.storage import Directory, body_of, with_checksum
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.records.disk_use import RESERVED_BYTES
+from quorate.node import sizes
 
 VARIABLE = "QUORATE_DISK_BYTES_MAX"
 DISK_BYTES_MIN = 16 << 20  # This has room for a few tasks of the maximum size.
@@ -46,11 +47,12 @@ def parse_limit(written: str) -> DiskLimit:
     """Read a number of bytes, or a percentage such as `25%`. Raises `ValueError` otherwise."""
     if re.fullmatch(r"\d+(\.\d+)?%", written) and 0 < float(written[:-1]) <= 100:
         return Percent(float(written[:-1]))
-    if written.isdecimal() and DISK_BYTES_MIN <= int(written) <= DISK_BYTES_MAX:
-        return int(written)
+    size = sizes.parse_size(written)
+    if size is not None and DISK_BYTES_MIN <= size <= DISK_BYTES_MAX:
+        return size
     raise ValueError(
         f"{written!r} is neither a number of bytes from {DISK_BYTES_MIN} to {DISK_BYTES_MAX}, "
-        "nor a percentage above 0% and up to 100%"
+        f"{sizes.EXAMPLES}, nor a percentage above 0% and up to 100%"
     )
 
 

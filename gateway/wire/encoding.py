@@ -187,7 +187,7 @@ def _from_any_json(body: bytes, levels: int) -> object:
         raise Undecodable(f"not UTF-8: invalid byte at offset {error.start}") from None
     except json.JSONDecodeError as error:
         where = f"line {error.lineno} column {error.colno}"
-        raise Undecodable(f"not JSON: {error.msg} at {where}") from None
+        raise Undecodable(f"not JSON: {error.msg.removesuffix(' at')} at {where}") from None
     except Undecodable:
         raise
     except ValueError:  # Python refuses integers of several thousand digits.

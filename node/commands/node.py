@@ -22,6 +22,7 @@ from quorate.node.commands.options import (
     LEASE_SECONDS_MIN,
     SECONDS_MAX,
     Number,
+    Size,
     allowed_hosts_option,
     disk_option,
     http_tls_options,
@@ -101,7 +102,7 @@ YEAR_SECONDS = 365 * 86_400
 @option(
     "--snapshot-bytes",
     variable="QUORATE_SNAPSHOT_BYTES",
-    type=click.IntRange(1, BYTES_MAX),
+    type=Size(1, BYTES_MAX),
     default=LOG_BYTES,
     show_default=True,
     help="Bytes of new log entries after which the node takes a snapshot and removes old entries.",

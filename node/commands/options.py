@@ -12,7 +12,7 @@ import click
 
 from quorate.gateway.client.declarations import parse_rate
 from quorate.gateway.wire.encoding import Format, Undecodable, decode
-from quorate.node import disk
+from quorate.node import disk, sizes
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -34,6 +34,19 @@ class Number(click.FloatRange):
         if math.isnan(number):
             self.fail(f"{value} is not between {self.min} and {self.max}.", param, ctx)
         return number
+
+
+class Size(click.IntRange):
+    """A number of bytes, which may have a unit."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        size = sizes.parse_size(str(value))
+        if size is None or not (self.min or 0) <= size <= (self.max or size):
+            limits = f"from {self.min} to {self.max} bytes"
+            self.fail(f"{value!r} is not a size {limits}, {sizes.EXAMPLES}.", param, ctx)
+        return size
 
 
 class FileName(click.Path):
@@ -130,8 +143,9 @@ def client_options(function: F) -> F:
 memory_option = option(
     "--memory-bytes-max",
     variable="QUORATE_MEMORY_BYTES_MAX",
-    type=click.IntRange(MEMORY_BYTES_MIN, BYTES_MAX),
-    help="Bytes that all tasks may use on each node; default: a third of the memory, up to 4 GiB.",
+    type=Size(MEMORY_BYTES_MIN, BYTES_MAX),
+    help="Memory that all tasks may use on each node, such as 2GiB; default: a third of the memory,"
+    " up to 4 GiB.",
 )
 
 
@@ -141,10 +155,11 @@ def disk_option(user: str) -> Callable[[F], F]:
         "--disk-bytes-max",
         variable=disk.VARIABLE,
         type=disk.parse_limit,
-        metavar="BYTES",
+        metavar="SIZE",
         default=f"{disk.DEFAULT.number}%",
         show_default=True,
-        help=f"Disk space for {user}: bytes, or a percentage of what is free at the first start.",
+        help=f"Disk space for {user}: a size such as 10GB, or a percentage of what is free at the"
+        " first start.",
     )
 
 

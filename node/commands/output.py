@@ -60,7 +60,14 @@ def table_lines(
     least_first: Sequence[str],
     width: int | None,
 ) -> list[str]:
-    """Return the table's lines, header first, within *width* characters if possible."""
+    """Return the table's lines, header first, within *width* characters if possible.
+
+    Tasks whose data or result no node can read are marked in a further column.
+    """
+    if any(row.get("body_unavailable") for row in rows):
+        columns = (*columns, "data_or_result")
+        mark = {"data_or_result": "unavailable"}
+        rows = [{**row, **mark} if row.get("body_unavailable") else row for row in rows]
 
     def laid_out(names: Sequence[str], written: Callable[[str, Any], str]) -> list[str]:
         return _laid_out([[written(name, row.get(name)) for name in names] for row in rows], names)

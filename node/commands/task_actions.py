@@ -102,7 +102,7 @@ def retry(*, from_step: str | None, **given: Any) -> int:
 @wait_option
 @client_options
 def delete(**given: Any) -> int:
-    """Permanently delete the tasks with these IDs, or that match the filters, except running ones."""
+    """Permanently delete tasks by their IDs or by filters, except running ones."""
     return _run(_DELETE, **given)
 
 

@@ -19,6 +19,7 @@ from quorate.node.commands.options import (
     BYTES_MAX,
     SECONDS_MAX,
     Number,
+    Size,
     log_level_option,
     option,
     url_option,
@@ -100,7 +101,7 @@ BUILT_IN = "quorate.node.worker.builtin_tasks"
 @option(
     "--process-memory-bytes-max",
     variable="QUORATE_PROCESS_MEMORY_BYTES_MAX",
-    type=click.IntRange(1, BYTES_MAX),
+    type=Size(1, BYTES_MAX),
     help="Replace a handler subprocess (process=True) if it uses more than this many bytes of"
     " memory after a task; default: no limit.",
 )

@@ -218,3 +218,9 @@ def test_the_size_of_json_is_never_overestimated(
 def test_data_is_packed_into_the_same_bytes_as_on_older_nodes(value: object) -> None:
     """The state machine recognizes a repeated submission by its bytes."""
     assert encode(value, Format.MSGPACK) == msgpack.packb(value)
+
+
+@pytest.mark.parametrize("body", [b'{"a": "cut', b'"a\tb"'])
+def test_an_error_in_a_string_says_once_where_it_is(body: bytes) -> None:
+    with pytest.raises(Undecodable, match=r"(starting|character) at line 1 column"):
+        decode(body, Format.JSON)

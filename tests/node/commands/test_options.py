@@ -75,3 +75,18 @@ def test_every_number_has_its_limits() -> None:
     for name, kind in found.items():
         assert isinstance(kind, click.IntRange | Number), name
         assert None not in (kind.min, kind.max), name
+
+
+@pytest.mark.parametrize("name", ["node", "up", "worker"])
+def test_every_size_takes_a_unit(name: str) -> None:
+    command = quorate.get_command(click.Context(quorate), name)
+    assert command is not None
+    options = [each for each in command.params if "bytes" in str(each.name)]
+    sizes = {"10GB": 10**10, "1.5 GiB": 3 << 29, "64Mi": 64 << 20, "20000000": 20_000_000}
+
+    assert options
+    for option in options:
+        assert {written: option.type(written) for written in sizes} == sizes
+        for wrong in ("10 apples", "1.5", "-1GB", "0GB", "9PB", "1,5GB"):
+            with pytest.raises(click.BadParameter, match=f"'{wrong}' is .* such as 500MB"):
+                option.type(wrong)

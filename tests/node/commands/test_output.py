@@ -49,3 +49,11 @@ def test_a_text_of_several_lines_stays_in_its_row() -> None:
     lines = table_lines(rows, ("id", "error"), least_first=(), width=None)
 
     assert lines == ["id  error", "a   ValueError: one\\ntwo"]
+
+
+def test_a_task_whose_body_is_lost_is_marked() -> None:
+    rows = [TASK, TASK | {"body_unavailable": True}]
+
+    shown = table_lines(rows, ("status",), least_first=(), width=20)
+
+    assert shown == ["status     data or result", "completed", "completed  unavailable"]
