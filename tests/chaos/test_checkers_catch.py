@@ -149,6 +149,7 @@ UNSEEN = {
     "others-pruned": _UNOWNED,
     "owners-dropped-by-hand": _UNOWNED,
     "owners-lost-in-snapshots": _UNOWNED,
+    "statistics-lost-in-snapshots": "no client reads the statistics",
     "owners-overruled": _UNOWNED,
     "workers-replace-limits": _UNOWNED,
     "batches-stored-twice": _UNREAD,

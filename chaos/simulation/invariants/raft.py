@@ -30,6 +30,7 @@ from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.state_machine import invariants
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.statistics.queries import GetStatistics
 
 if TYPE_CHECKING:
     from quorate.chaos.simulation.hosts.node import SimulatedNode
@@ -374,12 +375,18 @@ class Judge:
 
     def compare_states(self) -> None:
         """Check that all nodes end with the same state, even those that installed a snapshot."""
+        statistics = []  # The hash does not cover them.
         for node in self.nodes:
             if node.replica is None or not self.members.include(node.name):
                 continue
             machine = node.replica.machine
             if machine.state_hash != self.ledger[self._newest].state_hash:
                 self.broken("all nodes converge", f"{node.name} has a different state at the end")
+            statistics.append(
+                [machine.answer(GetStatistics(name, 0)) for name in machine.state.statistics.tables]
+            )
+            if statistics[-1] != statistics[0]:
+                self.broken("all nodes converge", f"{node.name} has other statistics at the end")
 
 
 def engine_of(node: SimulatedNode) -> Engine | None:

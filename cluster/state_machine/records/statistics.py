@@ -43,12 +43,15 @@ class Period(NamedTuple):
 class Table:
     """Rows by key and time."""
 
-    __slots__ = ("bytes_max", "open", "open_ms", "ranges_kept", "steps_ms", "tiers")
+    __slots__ = ("bytes_max", "delay_ms", "open", "open_ms", "ranges_kept", "steps_ms", "tiers")
 
-    def __init__(self, steps_ms: tuple[int, ...], *, ranges_kept: int, bytes_max: int) -> None:
+    def __init__(
+        self, steps_ms: tuple[int, ...], *, ranges_kept: int, bytes_max: int, delay_ms: int
+    ) -> None:
         self.steps_ms = steps_ms  # The length of a period, for each tier.
         self.ranges_kept = ranges_kept
         self.bytes_max = bytes_max  # Of one period, without the row `OTHER`.
+        self.delay_ms = delay_ms  # Of merges, so that the tables do not all work in one entry.
         self.open: Rows = {}
         self.open_ms = 0  # When the open period began.
         self.tiers: list[list[Period]] = [[] for _ in steps_ms]
@@ -67,7 +70,7 @@ class Table:
             if self.open:
                 self.tiers[0].append(Period(self.open_ms, 1, self._trimmed(self.open)))
             self.open, self.open_ms = {}, start_ms
-        self._merge(now_ms)
+        self._merge(now_ms - self.delay_ms)
         for tier, periods in enumerate(self.tiers):
             kept_ms = now_ms - self.ranges_kept * RANGES_MS[tier] - self.steps_ms[tier]
             if tier + 1 < len(self.tiers):
@@ -134,9 +137,9 @@ class Statistics:
         self.since_ms = 0  # When the cluster began to count.
         self.due_ms = 0  # When the next sample is due; 0 until the cluster counts.
         # Two ranges are kept, so that one can be compared with the one before it.
-        self.queues = Table(_SHORT_STEPS_MS, ranges_kept=2, bytes_max=6 << 10)
-        self.types = Table(_LONG_STEPS_MS, ranges_kept=1, bytes_max=96 << 10)
-        self.tenants = Table(_LONG_STEPS_MS, ranges_kept=1, bytes_max=48 << 10)
+        self.queues = Table(_SHORT_STEPS_MS, ranges_kept=2, bytes_max=6 << 10, delay_ms=0)
+        self.types = Table(_LONG_STEPS_MS, ranges_kept=1, bytes_max=96 << 10, delay_ms=10_000)
+        self.tenants = Table(_LONG_STEPS_MS, ranges_kept=1, bytes_max=48 << 10, delay_ms=30_000)
         self.tables = {"queues": self.queues, "types": self.types, "tenants": self.tenants}
 
 

@@ -39,6 +39,7 @@ PROFILED = (
     "slow-leader-stays",
     "slow-leaders-take-turns",
     "snapshot-commits-the-log",
+    "statistics-lost-in-snapshots",
     "time-not-handed-over",
     "transfer-waits-for-disk",
     "workers-replace-limits",
