@@ -66,7 +66,7 @@ def test_only_a_small_quota_shortens_the_log(start):
     assert start(1 << 30).snapshot_bytes == LOG_BYTES
 
 
-@pytest.mark.parametrize("written", ["", "0%", "101%", "nan%", "-1", "1000", "10G", "9" * 20])
+@pytest.mark.parametrize("written", ["", "0%", "101%", "nan%", "-1", "1000", "10X", "9" * 20])
 def test_an_invalid_limit_is_refused_with_the_range(written):
     with pytest.raises(ValueError, match=f"'{written}' is neither a number of bytes from 16777216"):
         parse_limit(written)

@@ -109,7 +109,7 @@ async def test_a_limit_is_created_replaced_and_deleted(
     unknown = [await call(http, method, f"/limits/{name}") for method in ("GET", "DELETE")]
 
     unpaused = {"paused_until": None, "paused_tenants": {}, "pauses": 0}
-    about = {"name": name, "in_use": 0, "owners": [], **unpaused}
+    about = {"name": name, "in_use": 0, "waiting": 0, "owners": [], **unpaused}
     assert created == (201, about | {"concurrency": None, "rate": rate, "per": "tenant"})
     assert replaced == read == (200, about | {"concurrency": 2, "rate": None, "per": None})
     assert deleted == (200, {"success": True})

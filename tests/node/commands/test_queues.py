@@ -167,9 +167,9 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     deleted = quorate.run("limits", "delete", "openai")
     wrong = quorate.run("limits", "set", "openai")
 
-    assert "rate    100 in 60 s" in made.stdout
-    assert listed[0].split() == ["name", "concurrency", "rate", "per", "in", "use", "owners"]
-    assert listed[1].split(maxsplit=1)[1].split("  ") == ["100 in 60 s", "tenant", "0"]
+    assert "rate     100 in 60 s" in made.stdout
+    assert " ".join(listed[0].split()) == "name concurrency rate per in use waiting owners"
+    assert " ".join(listed[1].split()) == "openai 100 in 60 s tenant 0 0"
     assert (shown["rate"]["count"], shown["in_use"]) == (100, 0)
     assert "openai  deleted" in deleted.stdout
     assert (wrong.returncode, quorate.told("limits")) == (2, [])
