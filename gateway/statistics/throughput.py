@@ -27,7 +27,7 @@ class _Totals(TypedDict):
 class _Now(TypedDict):
     waiting: Count
     running: Count
-    oldest_seconds: Seconds
+    oldest_seconds: Annotated[Seconds, "The longest wait in a queue that is not paused."]
 
 
 class _QueueSteps(TypedDict):

@@ -52,5 +52,5 @@ def sample(state: State, rows: Rows) -> None:
         other.waiting -= waiting
         other.running -= running
         arrival = queue.oldest_arrival()
-        if arrival is not None:
+        if arrival is not None and not queue.is_paused:  # Its tasks are meant to wait.
             row.oldest_ms = max(0, state.now.cluster_ms - arrival // ARRIVALS_PER_MS)

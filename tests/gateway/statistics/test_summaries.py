@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.records.statistics import RANGES_MS, STATISTICS_FROM
-from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Leave, PauseQueue
 from quorate.cluster.state_machine.statistics.queries import GetStatistics
 from quorate.gateway.statistics.breakdowns import by_type
 from quorate.gateway.statistics.throughput import summarize
@@ -70,3 +70,14 @@ async def test_the_type_that_got_slower_is_found_days_later(driver):
     assert mail["change"]["verdict"] == "same"
     assert (await by_type(*read(driver, "types", "7d", limit=1)))["other"]["completed"] == 20
     assert (await by_type(*read(driver, "types", "24h")))["types"] == []
+
+
+async def test_a_paused_queue_does_not_have_the_longest_wait(driver):
+    driver.do(PauseQueue("paused"))
+    for queue in ("paused", "default"):
+        driver.submit(queue, queue=queue)
+        driver.after(5_000)
+
+    shown = await summarize(*read(driver, "queues"))
+
+    assert shown["now"] == {"waiting": 2, "running": 0, "oldest_seconds": 5}
