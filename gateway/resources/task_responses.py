@@ -141,6 +141,7 @@ class TaskResponse(_TaskIdentity, ReturnedOptions):
     parent: Annotated[Id | None, "The task of which this task is a step."]
     step_counts: Annotated[dict[str, Count] | None, "The number of its steps, by their status."]
     blocked_on: Annotated[list[str], "The first ten of the steps that the task waits for."]
+    argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
     data_bytes: NotRequired[LargeSize]
     result_bytes: NotRequired[LargeSize]
     body_unavailable: NotRequired[
@@ -208,16 +209,15 @@ def shown_task(view: TaskView) -> TaskResponse:
         "parent": None if view.extras is None else view.extras.parent,
         "step_counts": None if counts is None else {name.value: count for name, count in counts},
         "blocked_on": list(view.blocked_on),
-        "data_bytes": view.payload_bytes or 0,
-        "result_bytes": view.result_bytes or 0,
-        "body_unavailable": True,
     }
-    if not view.has_lost_bodies:
-        del shown["body_unavailable"]
-    if not view.payload_bytes:
-        del shown["data_bytes"]
-    if not view.result_bytes:
-        del shown["result_bytes"]
+    if view.spec.argument is not None:
+        shown["argument"] = view.spec.argument
+    if view.payload_bytes:
+        shown["data_bytes"] = view.payload_bytes
+    if view.result_bytes:
+        shown["result_bytes"] = view.result_bytes
+    if view.has_lost_bodies:
+        shown["body_unavailable"] = True
     return shown
 
 

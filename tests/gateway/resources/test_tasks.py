@@ -447,3 +447,11 @@ async def test_a_hundred_submissions_at_once_are_a_hundred_tasks(
         sum(dict(after.value.by_status).values()) - sum(dict(before.value.by_status).values())
         == 100
     )
+
+
+async def test_a_task_tells_the_argument_that_a_copy_needs(http: aiohttp.ClientSession) -> None:
+    _, made = await call(http, "POST", "/tasks", type="a", data={}, argument="order")
+
+    _, task = await call(http, "GET", f"/tasks/{made['task_id']}")
+
+    assert task["argument"] == "order"
