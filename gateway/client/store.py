@@ -79,18 +79,21 @@ class Bucket:
         if_version: int | None = None,
         evictable: bool = False,
         final: bool = False,
+        linger: bool = False,
     ) -> Written:
         """Store *value*, for *ttl* seconds or for ever.
 
         With *if_version*, it is stored only if the key has that version; 0 means a missing key.
         An *evictable* value may be deleted early when space is short. A *final* one can be
-        replaced only with *if_version*.
+        replaced only with *if_version*. With *linger*, a busy node may hold the write for up to
+        10 ms, to commit it together with another.
         """
         options = {
             "ttl": in_seconds(ttl),
             "if_version": if_version,
             "evictable": evictable,
             "final": final,
+            "linger": linger,
         }
         answer = await self._write("put_key", key=_checked(key), value=value, **options)
         return Written(

@@ -188,6 +188,10 @@ class Notifier:
         paths = [f"{bucket}/{key}" for key in keys]
         return self._subscribed(self._by_key, paths, Wakeup(lambda _event: True))
 
+    def is_watched(self, bucket: str, key: str) -> bool:
+        """Whether somebody waits for this key of the store."""
+        return f"{bucket}/{key}" in self._by_key
+
     @property
     def watched_keys(self) -> int:
         """For how many keys of the store somebody waits."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, NamedTuple, NotRequired, TypedDict
 
 from prometheus_client.core import Metric
 
@@ -111,24 +111,33 @@ FINAL = Field(
     "Whether only a put with `if_version` can replace this value.",
     default=False,
 )
+LINGER = Field(
+    "linger",
+    field_types.boolean,
+    "Whether a busy node may hold the write for up to 10 ms, to commit it together with another.",
+    default=False,
+)
 WRITE_ID = Field(
     "id",
     field_types.text(characters_max=64),
     "Any new text. If the write is repeated with it within a minute, nothing changes, and the "
     "response tells the outcome of the first one.",
 )
-PUT = Shape("NewValue", VALUE, TTL, IF_VERSION, EVICTABLE, FINAL, WRITE_ID)
-
-_PutAt = Callable[[str, str], PutKey]  # Makes the command for a bucket and a key.
+PUT = Shape("NewValue", VALUE, TTL, IF_VERSION, EVICTABLE, FINAL, LINGER, WRITE_ID)
 
 
-def _put_of(body: Body) -> _PutAt:
+class _Put(NamedTuple):
+    lingers: bool
+    at: Callable[[str, str], PutKey]  # Makes the command for a bucket and a key.
+
+
+def _put_of(body: Body) -> _Put:
     members = PUT.parse(body.value)
     payload = encode(members[VALUE], body.written_in)
     if len(payload) > VALUE_BYTES_MAX:
         detail = f"value has {len(payload):,} bytes, the limit is {VALUE_BYTES_MAX:,}"
         raise Problem("too_large", detail)
-    return partial(
+    at = partial(
         PutKey,
         payload=payload,
         content_type=str(body.written_in),
@@ -138,6 +147,7 @@ def _put_of(body: Body) -> _PutAt:
         is_final=members[FINAL],
         if_version=members[IF_VERSION],
     )
+    return _Put(members[LINGER], at)
 
 
 class KeyWrittenResponse(TypedDict):
@@ -157,9 +167,11 @@ class KeyWrittenResponse(TypedDict):
     body=BodyParser(PUT, _put_of, stored=VALUE.name),
     problems=["cluster_full"],
 )
-async def put_key(call: Call, bucket: str, key: str, put_at: _PutAt) -> Reply[KeyWrittenResponse]:
+async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[KeyWrittenResponse]:
     """Store a value."""
-    committed = await call.service.propose(put_at(bucket, key))
+    if put.lingers and not call.service.notifier.is_watched(bucket, key):
+        await call.service.lingering.wait()
+    committed = await call.service.propose(put.at(bucket, key))
     (version, count), headers = committed.reply, write_headers(committed)
     if version != MISSING:
         return Reply({"stored": True, "version": version, "count": count}, 200, headers)

@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.general_commands import SIGNED_FROM
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.gateway.access import scopes
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.callers import Caller
@@ -37,6 +38,7 @@ from quorate.gateway.server import time_slices
 from quorate.gateway.server.costly_answers import CostlyAnswers
 from quorate.gateway.server.event_readers import Readers
 from quorate.gateway.server.history import Recorder
+from quorate.gateway.server.lingering import Lingering
 from quorate.gateway.server.measurements import Measures
 from quorate.gateway.server.member_views import MemberViews
 from quorate.gateway.server.readiness import Readiness
@@ -97,6 +99,7 @@ class Service:
     measures: Measures = field(default_factory=Measures)
     notifier: Notifier = field(default_factory=Notifier)
     costly_answers: CostlyAnswers = field(default_factory=CostlyAnswers)
+    lingering: Lingering = field(default_factory=Lingering)
     readers: Readers = field(default_factory=Readers)
     peers: set[Peer] = field(default_factory=set)
     start_id: str = field(default_factory=lambda: f"{random_bits(32):08x}")  # For topics.
@@ -202,6 +205,7 @@ class Service:
         caller = renewed_caller()
         if caller is not None and caller.is_limited:
             command = await self.allowed(command)
+        self.lingering.proposing(is_submission=type(command) in (Submit, SubmitEach))
         if caller is not None:
             command = signed(command, caller, rules=self.rules)
         started = self.now()

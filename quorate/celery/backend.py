@@ -92,7 +92,8 @@ class Backend(KeyValueStoreBackend):
         if state == states.FAILURE:
             seconds = self.prepare_expires(self.app.conf.get("result_failure_expires"))
         key = self.get_key_for_task(task_id)
-        self._put(key, self.encode(meta), seconds, final=state == states.SUCCESS)
+        is_success = state == states.SUCCESS
+        self._put(key, self.encode(meta), seconds, final=is_success, linger=is_success)
         return result
 
     def _put(self, key: str, value: Value, seconds: float | None, **options: bool) -> None:

@@ -89,7 +89,12 @@ class Consumers:
             return
         self._retire()
         session = ConsumerSession(
-            self._link, description, queues=queues, inbox=self._inbox, deliver=self._deliver
+            self._link,
+            description,
+            queues=queues,
+            reserve=max(description.slots - self._concurrency(), 0),
+            inbox=self._inbox,
+            deliver=self._deliver,
         )
         self._link.run(session.start)
         self._sessions = [*(each for each in self._sessions if not each.running.done()), session]
@@ -132,6 +137,13 @@ class Consumers:
             lease_ahead=False,
             takes_large=True,
         )
+
+    def _concurrency(self) -> int:
+        """How many tasks may run at once. A pool's `limit` does not follow the autoscaler."""
+        worker = self._worker
+        if worker is None or not worker.prefetch_multiplier:
+            return SLOTS_MAX
+        return int(worker.initial_prefetch_count // worker.prefetch_multiplier)
 
     def _retire(self) -> None:
         if self._description is not None:

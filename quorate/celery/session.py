@@ -40,15 +40,20 @@ class ConsumerSession(SessionDriver):
         description: Description,
         *,
         queues: Mapping[str, str],
+        reserve: int,
         inbox: Inbox,
         deliver: Callable[[Delivery], None],
     ) -> None:
-        """*queues* has Celery's name for each of Quorate's queues."""
+        """*queues* has Celery's name for each of Quorate's queues.
+
+        *reserve* is the number of slots for tasks that wait for the pool.
+        """
         super().__init__(description, link.address.urls, link.credentials)
         self.deliveries: dict[int, Delivery] = {}
         self._client = link.client
         self._revocations = Revocations(link)
         self._queues = queues
+        self._reserve = reserve
         self._inbox = inbox
         self._deliver = deliver
         self._pid = os.getpid()
@@ -83,12 +88,16 @@ class ConsumerSession(SessionDriver):
         self._ended.append((delivery, outcome))
         if self._will_report or os.getpid() != self._pid:
             return
-        if delivery.holds_up_others or len(self.deliveries) >= self._slots:
+        if delivery.holds_up_others or self._needs_slots():
             self._will_report = True
             self._loop.call_soon_threadsafe(self._report)
         elif not self._is_gathering:
             self._is_gathering = True
             self._loop.call_soon_threadsafe(self._loop.call_later, GATHER_SECONDS, self._report)
+
+    def _needs_slots(self) -> bool:
+        """Whether the pool could run out of tasks while more outcomes are gathered."""
+        return len(self.deliveries) >= self._slots and len(self._ended) > self._reserve // 3
 
     def _mark(self) -> None:
         self._will_mark = False
@@ -147,7 +156,7 @@ class ConsumerSession(SessionDriver):
             delivery.obstacle = Obstacle.STARTED_BEFORE
         self.deliveries[lease["lease_token"]] = delivery
         self._arrived.put_nowait(delivery)
-        if len(self.deliveries) >= self._slots:
+        if self._needs_slots():
             self._report()
 
     def _stop(self, token: int) -> None:

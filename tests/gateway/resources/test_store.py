@@ -40,6 +40,12 @@ async def watched(http, count, headers=None):
     await wait_until(is_watched, what=f"{count} watched keys", timeout_seconds=30)
 
 
+async def test_lingering_puts_are_stored_although_no_other_write_follows(client, bucket, queue):
+    for number in range(10):
+        await client.submit("unserved", queue=queue)
+        assert (await bucket.put(str(number), number, linger=True)).count == number + 1
+
+
 async def test_a_lock_has_one_holder_and_the_next_gets_a_higher_version(bucket):
     first = await bucket.put("lock", "ann", if_version=0)
     second = await bucket.put("lock", "bob", if_version=0)
