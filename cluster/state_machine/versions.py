@@ -45,6 +45,7 @@ Version 4:
 - The tasks of a lost worker run again side by side. Repeated losses narrow the suspects by halves,
   and a worker is reserved for one task for a minute at most (`suspects.py`, `isolation.py`).
 - A run that has timed out keeps its key and its limits while it goes on (`overruns.py`).
+- A task with a key is prefetched, unless other tasks wait for the key (`scheduler.lease_ahead`).
 - Freed units of a limit are saved for the first task in line (`flow_control/savings.py`).
 - A node that has loaded a snapshot agrees with the others on a task that arrives just as the limit
   of its queue opens (`Ready.head_for`).

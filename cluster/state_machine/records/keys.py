@@ -53,6 +53,11 @@ def claim(queue: Queue, task: Task, key: str) -> bool:
     return task.has_key
 
 
+def is_awaited(task: Task) -> bool:
+    """Whether other tasks wait for the key that *task* holds."""
+    return task.spec.queue_record.keys[key_of(task) or ""].waiting is not None
+
+
 def is_held_back(task: Task) -> bool:
     """Whether a due task must wait for a run that has timed out but goes on."""
     queue = task.spec.queue_record

@@ -17,6 +17,7 @@ from typing import Final
 from quorate.cluster.state_machine import payloads
 from quorate.cluster.state_machine.flow_control import savings
 from quorate.cluster.state_machine.model import SLOTS_MAX
+from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.sub_queues import Head, Lane, SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.worker_groups import WorkerGroup, by_load
@@ -31,6 +32,7 @@ from quorate.cluster.state_machine.tasks import leases, suspects, transitions
 LEASES_MAX = 1_000
 # Tasks with larger payloads are not prefetched, because sending them takes too long.
 AHEAD_BYTES_MAX: Final = 16 << 10
+KEYS_AHEAD_FROM: Final = 4  # The first state machine version that prefetches tasks with a key.
 AHEAD_EXPIRY_MS: Final = 1_000  # A task that expires within this time is not prefetched.
 
 # The task lists that are hidden in the current pass, each with the saving to which it yields.
@@ -279,9 +281,11 @@ def _serve_ahead(state: State, worker: Worker, wanted: dict[str, int]) -> bool:
 
 def _may_wait_in_worker(state: State, task: Task) -> bool:
     spec = task.spec
-    # Ordering keys, limits and timeouts take effect when a task is leased. A task that has any of
-    # them must therefore start at once, and cannot be prefetched.
-    if task.has_key or spec.has_limiters or spec.policy.timeout_ms is not None:
+    # Limits and timeouts take effect when a task is leased, so such a task must start at once.
+    if spec.has_limiters or spec.policy.timeout_ms is not None:
+        return False
+    # The waits of all tasks with one key would add up.
+    if task.has_key and (state.machine_version < KEYS_AHEAD_FROM or keys.is_awaited(task)):
         return False
     run = task.run
     # A task whose last worker was lost may have caused the crash. Do not prefetch it. Prefetched

@@ -85,6 +85,18 @@ def test_some_tasks_wait_for_a_free_slot_and_are_not_overtaken(busy: Driver, fie
     assert busy.held() == ["special", "b"]
 
 
+@pytest.mark.parametrize(("last_key", "held"), [("other", ["a", "b", "c"]), ("k", ["a"])])
+def test_a_task_with_a_key_is_prefetched_unless_others_wait_for_it(busy, last_key, held):
+    busy.do(RaiseVersion(4))
+    busy.submit("a")
+    busy.submit("b", key="k")
+    busy.submit("c", key=last_key)
+
+    busy.complete("w")
+
+    assert busy.held() == held
+
+
 @pytest.mark.parametrize(
     ("command", "held"),
     [
