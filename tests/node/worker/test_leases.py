@@ -77,6 +77,11 @@ class Held:
         self.handler = held
 
 
+@pytest.fixture(autouse=True)
+def _workers_stay_with_their_first_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorate.node.worker.connection.MOVE_SECONDS", 600)
+
+
 def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
     """Find a worker name that makes the worker try *url* before the other *urls*."""
 
